@@ -154,8 +154,7 @@ fn as_boolean(value: &Yaml<'_>) -> Option<bool> {
 fn parse_duration(value: &Yaml<'_>) -> Option<Option<Duration>> {
     let nanos = match value.as_integer() {
         Some(nanos) => nanos,
-        // Go's format has no white space, but earlier releases of this client accepted `5 s`, so remove it.
-        None => go::parse_duration(&value.as_str()?.replace(char::is_whitespace, "")).ok()?,
+        None => go::parse_duration(value.as_str()?).ok()?,
     };
     let duration = Duration::from_nanos(u64::try_from(nanos).ok()?);
     Some(Some(duration).filter(|duration| !duration.is_zero()))
@@ -260,7 +259,7 @@ mod tests {
         };
         check("5000000000", Some(5));
         check("5s", Some(5));
-        check("5 s", Some(5));
+        check("5 s", None);
         check("1m30s", Some(90));
         check("0.5h", Some(1800));
         check("'5'", None);

@@ -106,7 +106,6 @@ fn is_about_user(error: &Error) -> bool {
 
 impl Observation {
     fn of_facts(mut facts: FactsResponse, sent: f64) -> Self {
-        crate::texts::complete(&mut facts);
         Self {
             url: String::new(),
             status: facts.status.clone().unwrap_or_default(),

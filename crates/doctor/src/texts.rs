@@ -1,14 +1,6 @@
-//! Facts that only a text has: those of etcd, of earlier releases, and of members that accept no call.
+//! Facts that only a text has: those of etcd, and of members that accept no call.
 
 use api::etcdserverpb::{AlarmType, StatusResponse};
-use api::quoratepb::FactsResponse;
-
-/// Fills in the fields that earlier releases lack.
-pub(crate) fn complete(facts: &mut FactsResponse) {
-    for effect in facts.effects.iter_mut().filter(|effect| effect.target.is_empty()) {
-        effect.target = effect.limit.split_once(" of ").unwrap_or_default().1.to_owned();
-    }
-}
 
 /// Returns the damage in the errors of a status or a connection, and whether repairs are off.
 pub(crate) fn damage(errors: &str) -> Option<(String, bool)> {

@@ -77,9 +77,8 @@ fn magnitude(text: &[u8], base: u32) -> Result<u64, Reason> {
         (base, _) => (0, base),
     };
     let after_prefix = &lower[prefix_len..];
-    // An underscore is also valid between the prefix and the first digit. Unlike Go, this also accepts it without a
-    // prefix, because flags such as `--snapshot-count=_5` worked with earlier releases.
-    let digits = after_prefix.strip_prefix(b"_").filter(|_| base == 0).unwrap_or(after_prefix);
+    // An underscore is also valid between the prefix and the first digit.
+    let digits = after_prefix.strip_prefix(b"_").filter(|_| prefix_len > 0).unwrap_or(after_prefix);
     if digits.split(|byte| *byte == b'_').any(<[u8]>::is_empty) {
         return Err(Syntax);
     }
@@ -110,7 +109,6 @@ mod tests {
         check("0b101", 5);
         check("1_000", 1000);
         check("0_1", 1);
-        check("_5", 5);
         check("0x_ff_ff", 65_535);
         check("18446744073709551615", u64::MAX);
         assert_eq!(parse_uint("ff", 16), Ok(255_u64));
@@ -122,8 +120,8 @@ mod tests {
     #[test]
     fn malformed_numbers_are_syntax_errors() {
         for text in [
-            "", "-1", "+1", "1e3", "1__0", "1_", "__1", "0x", "0x_", "0x__1", "0_", "09", "0b2",
-            "x",
+            "", "-1", "+1", "1e3", "1__0", "1_", "_5", "__1", "0x", "0x_", "0x__1", "0_", "09",
+            "0b2", "x",
         ] {
             let error = parse_uint::<u64>(text, 0).expect_err(text);
             let message = format!("strconv.ParseUint: parsing \"{text}\": invalid syntax");

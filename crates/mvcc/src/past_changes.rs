@@ -1,12 +1,11 @@
-//! Reads the changes between two revisions from the index and the store: for watchers that lag, and for the hashes by
-//! which members detect that their data differs.
+//! Reads the changes between two revisions from the index, for example for watchers that lag.
 
 use crate::index::{History, Item, KeyRange};
 use crate::range::Scope;
 use crate::read::Read;
 use crate::view::View;
 use crate::{Error, Result};
-use backend::{Location, Revision, RevisionKey};
+use backend::{Location, Revision};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
@@ -49,35 +48,6 @@ pub struct PastHash {
 }
 
 impl View {
-    /// Returns the hash of the changes from revision `from` to `to`, both inclusive. If there are more than about
-    /// `limit` changes, the hash covers only the first transactions ([`PastHash::to`]). A `limit` of 0 means no limit.
-    /// The hash is the same on all members, regardless of earlier compactions.
-    ///
-    /// # Errors
-    /// [`Error::Compacted`] if some of the changes are no longer readable, [`Error::FutureRev`] if some do not exist
-    /// yet, and errors of the store.
-    pub fn hash_history(&self, from: i64, to: i64, limit: usize) -> Result<PastHash> {
-        // Unlike `history`, reject the compact revision itself. A compaction keeps only the last change of each key in
-        // that revision, so the hash could differ from that of a member that has not compacted it.
-        if from <= self.compact_revision() {
-            return Err(Error::Compacted);
-        }
-        if to > self.revision() {
-            return Err(Error::FutureRev);
-        }
-        let past = self.history(KeyRange::From(b""), from, to, limit)?;
-        let mut hash = 0;
-        for change in &past.changes {
-            let key = RevisionKey::new(change.revision, change.tombstone);
-            hash = crc32c::crc32c_append(hash, key.as_bytes());
-            // Read the records one by one, because all together could exceed the memory.
-            for record in self.gather(&[change.location])? {
-                hash = crc32c::crc32c_append(hash, &record);
-            }
-        }
-        Ok(PastHash { hash, to: past.next.map_or(to, |next| next - 1) })
-    }
-
     /// Returns the changes of the keys in `range` from revision `from` to `to`, both inclusive. If there are more than
     /// about `limit` changes, returns only those of the first transactions ([`PastChanges::next`]). A `limit` of 0
     /// means no limit.

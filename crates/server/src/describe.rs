@@ -18,18 +18,8 @@ use std::time::Duration;
 
 /// Logs that a request took longer than expected. Compat: the message and the fields are etcd's. `prefix` names the
 /// kind of a read, such as `"read-only range "`, and is empty for a request from the raft log.
-pub fn took_too_long(
-    took: Duration,
-    expected: Duration,
-    prefix: &str,
-    request: &str,
-    response: &str,
-    error: Option<&str>,
-) {
-    log_slow_request(took, expected, prefix, error, || (request.to_owned(), response.to_owned()));
-}
-
-/// Like [`took_too_long`], but builds the texts of the request and the response only if the logger keeps the line.
+///
+/// The texts of the request and the response are built only if the logger keeps the line.
 pub fn log_slow_request(
     took: Duration,
     expected: Duration,

@@ -35,7 +35,7 @@ impl Cluster {
             };
             roles.entry(role).or_default().push(*owner);
         }
-        // A learner of an earlier release sends no list.
+        // A learner can send no list, for example while it lags.
         let acts_as_learner = self.facts().any(|(member, _, facts)| {
             let is_learner = facts.status.as_ref().is_some_and(|status| status.is_learner);
             member.info.id == id && facts.is_serving && is_learner

@@ -194,7 +194,6 @@ fn target(row: &Activity, has_authentication: bool) -> Option<(&'static str, Str
 
 pub(super) fn clients(checks: &mut Checks<'_>) {
     let (mut targets, mut total) = (BTreeMap::<_, Connections>::new(), 0.0);
-    // An earlier release does not say it.
     let has_authentication = checks
         .cluster
         .observed()

@@ -98,20 +98,11 @@ async fn examine(access: Config) -> client::Result<Running> {
     let client =
         access.clone().requires_leader(false).allow_old().timeout(RESPONSE_TIME).connect()?;
     let status = client.status().await?;
-    let facts = async |only_backup| {
-        let request = FactsRequest { only_backup, ..FactsRequest::default() };
-        match client.call::<_, FactsResponse>("/quoratepb.Doctor/Facts", &request).await {
-            Err(error) if error.code() == client::Code::Unimplemented => {
-                Ok(FactsResponse::default())
-            }
-            facts => facts,
-        }
+    let request = FactsRequest { only_backup: true, ..FactsRequest::default() };
+    let found = match client.call::<_, FactsResponse>("/quoratepb.Doctor/Facts", &request).await {
+        Err(error) if error.code() == client::Code::Unimplemented => FactsResponse::default(),
+        facts => facts?,
     };
-    let mut found = facts(true).await?;
-    if found.key_generations.is_empty() {
-        // Compat: earlier releases have them only in the complete facts.
-        found = facts(false).await?;
-    }
     let settings = found.setting_hashes.iter().filter_map(|setting| setting.split_once('='));
     let has_current_list = status.leader != 0 && !status.is_learner;
     Ok(Running {

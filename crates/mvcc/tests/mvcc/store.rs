@@ -142,35 +142,6 @@ fn a_long_history_is_compacted_in_steps() {
 }
 
 #[test]
-fn hashes_of_past_changes_do_not_depend_on_compactions() {
-    let [mut one, mut other] = [(); 2].map(|()| Member::open(&MemFs::new()));
-    for member in [&mut one, &mut other] {
-        for round in 0..5 {
-            member.put("a", &format!("{round}"));
-            member.put("b", "v");
-            member.delete("b");
-        }
-    }
-    let hash =
-        |member: &Member, from, to, limit| member.views.latest().hash_history(from, to, limit);
-    let whole = hash(&one, 2, 16, 100).unwrap();
-    assert_eq!(whole.to, 16);
-    assert_eq!(hash(&other, 2, 16, 100).unwrap(), whole);
-    let part = hash(&one, 8, 16, 4).unwrap();
-    assert_eq!(part.to, 11, "no more than the limit");
-    other.compact(7).unwrap();
-    other.finish_compaction();
-    other.shrink();
-    assert_eq!(hash(&other, 8, 16, 4).unwrap(), part);
-    assert!(matches!(hash(&other, 7, 16, 4), Err(Error::Compacted)));
-    assert!(matches!(hash(&other, 8, 17, 4), Err(Error::FutureRev)));
-    // Another change that differs between the two members.
-    one.put("a", "1");
-    other.put("a", "2");
-    assert_ne!(hash(&one, 8, 17, 100).unwrap(), hash(&other, 8, 17, 100).unwrap());
-}
-
-#[test]
 fn compactions_reject_the_same_revisions_as_etcd() {
     let mut member = Member::open(&MemFs::new());
     member.put("k", "1");

@@ -27,17 +27,11 @@ limits::limit! {
 
 /// The body of a request with a batch of renewals.
 #[derive(Clone, PartialEq, Message)]
-pub struct RenewBatchRequest {
+pub(crate) struct ForwardedBatch {
     /// Ids of leases.
     #[prost(fixed64, repeated, tag = "1")]
     pub ids: Vec<u64>,
-}
-
-/// A [`RenewBatchRequest`] with the term of its sender. Earlier releases ignore the term, and send none.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct ForwardedBatch {
-    #[prost(fixed64, repeated, tag = "1")]
-    pub ids: Vec<u64>,
+    /// The term of the sender, if it follows the receiver.
     #[prost(uint64, optional, tag = "2")]
     pub term: Option<u64>,
 }
@@ -73,15 +67,6 @@ impl Server {
     pub(crate) async fn renew_in_batch(&self, id: i64) -> Option<i64> {
         let leader = *self.shared.raft.lead.borrow();
         self.renewals.try_add(leader, id)?.await.ok()
-    }
-
-    /// Renews leases for another member, which forwards them because it assumes that this member leads. Returns the
-    /// times to live as in [`RenewBatchResponse`].
-    ///
-    /// # Errors
-    /// Returns an error if this member cannot confirm that it is the leader.
-    pub async fn lease_renew_many_for_peer(&self, ids: &[u64]) -> Result<Vec<u32>, Error> {
-        self.shared.renew_batch(ids, None).await
     }
 }
 
@@ -147,7 +132,7 @@ mod tests {
         let received = Arc::clone(&requests);
         let leader = MockMember::start(move |path, body| {
             let (leases, reply) = if path == RENEWALS_PATH {
-                let ids = RenewBatchRequest::decode(body).expect("the request body is valid").ids;
+                let ids = ForwardedBatch::decode(body).expect("the request body is valid").ids;
                 let ttls = vec![60; ids.len() - omitted];
                 (ids.len(), RenewBatchResponse { ttls }.encode_to_vec())
             } else if path == "/leases" {
@@ -192,7 +177,7 @@ mod tests {
             if path != RENEWALS_PATH {
                 return (404, Vec::new());
             }
-            let ids = RenewBatchRequest::decode(body).expect("the request body is valid").ids;
+            let ids = ForwardedBatch::decode(body).expect("the request body is valid").ids;
             // The time to live of a lease is ten times its id. Lease 2 does not exist.
             let ttl = |id| u32::try_from(id * 10).expect("a small id");
             let ttls = ids.into_iter().map(|id| if id == 2 { 0 } else { ttl(id) }).collect();
@@ -253,7 +238,7 @@ mod tests {
         recorded.expect("the lease exists");
         let renew = || server.shared.renew_timer(2);
         assert_eq!(renew(), Ok(Renewal::RemoveCheckpointFirst));
-        assert_eq!(server.lease_renew_many_for_peer(&[1, 2, 3]).await, Ok(vec![60, 70, 80]));
+        assert_eq!(server.shared.renew_batch(&[1, 2, 3], None).await, Ok(vec![60, 70, 80]));
         // The batch has removed the checkpoint, so a new leader would give the lease its full time to live.
         assert_eq!(renew(), Ok(Renewal::Renewed(70)));
         server.stop().await;
@@ -263,7 +248,7 @@ mod tests {
     async fn a_batch_reply_has_ttl_zero_for_unknown_leases_and_oversized_ttls() {
         // The time to live of lease 2 does not fit into the 32 bits of the reply, and lease 3 does not exist.
         let (_dir, server) = start_with_leases(&[60, 1 << 32]).await;
-        assert_eq!(server.lease_renew_many_for_peer(&[1, 2, 3]).await, Ok(vec![60, 0, 0]));
+        assert_eq!(server.shared.renew_batch(&[1, 2, 3], None).await, Ok(vec![60, 0, 0]));
         server.stop().await;
     }
 }

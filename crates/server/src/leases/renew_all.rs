@@ -123,8 +123,9 @@ fn unfinished<T>(results: &[Option<T>]) -> impl Iterator<Item = usize> {
 
 #[cfg(test)]
 mod tests {
+    use crate::leases::batches::ForwardedBatch;
     use crate::peer_api::mock::MockMember;
-    use crate::{RENEWALS_PATH, RenewBatchRequest, RenewBatchResponse};
+    use crate::{RENEWALS_PATH, RenewBatchResponse};
     use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
     use prost::Message as _;
     use std::sync::Arc;
@@ -138,7 +139,7 @@ mod tests {
         let leader = MockMember::start(move |path, body| {
             if path == RENEWALS_PATH {
                 received.fetch_add(1, Relaxed);
-                let ids = RenewBatchRequest::decode(body).unwrap().ids;
+                let ids = ForwardedBatch::decode(body).unwrap().ids;
                 let ttl =
                     |id| if is_ready && id % 100 != 0 { u32::try_from(id).unwrap() } else { 0 };
                 let ttls = ids.into_iter().map(ttl).collect();

@@ -52,7 +52,8 @@ impl Shared {
         }
     }
 
-    /// See [`crate::Server::lease_renew_many_for_peer`].
+    /// Renews leases for another member, and returns their times to live as in [`crate::RenewBatchResponse`]. Fails if
+    /// this member cannot confirm that it is the leader.
     pub(crate) async fn renew_batch(
         &self,
         ids: &[u64],

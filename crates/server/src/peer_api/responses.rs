@@ -4,9 +4,7 @@
 use super::leader;
 use crate::corruption::{DIGEST_BYTES_MAX, DigestRequest};
 use crate::peer_messages::bodies::JSON;
-use crate::peer_messages::{
-    HashKvRequest, HashKvResponse, HistoryResponse, Path, Versions, request_body,
-};
+use crate::peer_messages::{HashKvRequest, HashKvResponse, Path, Versions, request_body};
 use crate::{RENEWALS_PATH, Server};
 use hyper::body::{Body as _, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
@@ -124,7 +122,6 @@ async fn respond(
             http_response(StatusCode::OK, "application/protobuf", report.encode_to_vec())
         }),
         Path::RenewMany => leader::renew_many(server, request).await,
-        Path::History(revisions) => hash_history(server, &request, &revisions).await,
         Path::Join | Path::Digest | Path::Records if has_other_cluster_id(server, &request) => {
             http_error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch")
         }
@@ -212,34 +209,6 @@ async fn hash_kv(server: &Server, request: Request<Incoming>) -> Response<Respon
     match hashed {
         Ok(hash) => json(HashKvResponse { hash, revision: current_revision }.to_json()),
         Err(failure) => http_error(StatusCode::BAD_REQUEST, &go::error_text(&failure)),
-    }
-}
-
-/// Returns the hash of the changes between two revisions, both included. `revisions` is the end of the path, such as
-/// `2-9`. If there are many changes, the hash covers only the first ones, up to the revision `to` in the response. Only
-/// leaders that run an earlier release of Quorate send this request.
-async fn hash_history(
-    server: &Server,
-    request: &Request<Incoming>,
-    revisions: &str,
-) -> Response<ResponseBody> {
-    if request.method() != Method::GET {
-        return method_not_allowed("GET");
-    }
-    if has_other_cluster_id(server, request) {
-        return http_error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
-    }
-    let bounds = revisions.split_once('-').map(|(from, to)| (from.parse(), to.parse()));
-    let Some((Ok(from), Ok(to))) = bounds else {
-        return http_error(
-            StatusCode::BAD_REQUEST,
-            "the path must end with two revisions, like 2-9",
-        );
-    };
-    match server.hash_history(from, to).await {
-        Some(Ok(hash)) => json(HistoryResponse { hash: hash.hash, to: hash.to }.to_json()),
-        Some(Err(failure)) => http_error(StatusCode::BAD_REQUEST, &go::error_text(&failure)),
-        None => http_error(StatusCode::INTERNAL_SERVER_ERROR, "failed to compute the hash"),
     }
 }
 

@@ -127,20 +127,6 @@ impl HashKvResponse {
     }
 }
 
-/// A hash of the history, that is, of the changes in a range of revisions. Only Quorate has this response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct HistoryResponse {
-    pub hash: u32,
-    /// The last revision that the hash covers. If the range has many changes, this is before the requested end.
-    pub to: i64,
-}
-
-impl HistoryResponse {
-    pub(crate) fn to_json(self) -> String {
-        format!("{{\"hash\":{},\"to\":{}}}", self.hash, self.to)
-    }
-}
-
 fn object(body: &[u8]) -> Option<Map<String, Value>> {
     match serde_json::from_slice(body).ok()? {
         Value::Object(object) => Some(object),

@@ -9,7 +9,7 @@ pub(crate) mod bodies;
 pub(crate) mod join_all_small;
 pub(crate) mod request_body;
 
-pub(crate) use bodies::{HashKvRequest, HashKvResponse, HistoryResponse, Versions};
+pub(crate) use bodies::{HashKvRequest, HashKvResponse, Versions};
 
 use bytes::Bytes;
 use std::fmt;
@@ -17,10 +17,6 @@ use std::fmt;
 /// The path for renewals of many leases at once. Only members that run Quorate support it. The request goes to
 /// the leader.
 pub const RENEWALS_PATH: &str = "/quorate/leases";
-
-/// The prefix of the path for the hash of the changes in a range of revisions. The first and the last revision follow,
-/// as in `/quorate/history/2-9`. Only members that run Quorate support it.
-pub const HISTORY_PATH: &str = "/quorate/history/";
 
 /// The path on which a member without data requests to join the cluster (`--initial-cluster-state auto`). Only members
 /// that run Quorate support it, and only the leader accepts the request.
@@ -67,9 +63,6 @@ pub(crate) enum Path {
     Ticket(u64),
     /// Renews many leases. Only members that run Quorate support this request.
     RenewMany,
-    /// The hash of the changes in a range of revisions, such as `2-9`. Only members that run Quorate support this
-    /// request.
-    History(String),
     /// The digest of the member's state. Only members that run the same release of Quorate support this request.
     Digest,
     /// Adds a member that starts without data. Only members that run Quorate support this request.
@@ -117,13 +110,10 @@ impl Path {
     pub(crate) fn parse(path: &str) -> Option<Path> {
         let fixed = Self::FIXED.into_iter().find(|(text, _)| *text == path);
         let promote = || path.strip_prefix(PROMOTE_PREFIX).map(|id| Path::Promote(id.to_owned()));
-        let history =
-            || path.strip_prefix(HISTORY_PATH).map(|revisions| Path::History(revisions.to_owned()));
         let id_after = |prefix| path.strip_prefix(prefix).and_then(member::parse_id);
         fixed
             .map(|(_, fixed)| fixed)
             .or_else(promote)
-            .or_else(history)
             .or_else(|| path.strip_prefix(TIMES_PREFIX)?.parse().ok().map(Path::Times))
             .or_else(|| id_after(PROMOTING_PREFIX).map(Path::Promoting))
             .or_else(|| id_after(TICKET_PREFIX).map(Path::Ticket))
@@ -139,7 +129,6 @@ impl fmt::Display for Path {
             Path::Ticket(ticket) => write!(f, "{TICKET_PREFIX}{ticket:x}"),
             Path::Times(after) => write!(f, "{TIMES_PREFIX}{after}"),
             Path::Reaches(id) => write!(f, "{REACHES_PREFIX}{id:x}"),
-            Path::History(revisions) => write!(f, "{HISTORY_PATH}{revisions}"),
             fixed => {
                 let text = Self::FIXED.iter().find(|(_, path)| path == fixed);
                 f.write_str(text.map_or("", |(text, _)| text))
@@ -171,12 +160,7 @@ mod tests {
 
     #[test]
     fn paths_round_trip() {
-        let more = [
-            Path::Reaches(0xa7),
-            Path::Promoting(0xa7),
-            Path::Promote("7".to_owned()),
-            Path::History("2-9".to_owned()),
-        ];
+        let more = [Path::Reaches(0xa7), Path::Promoting(0xa7), Path::Promote("7".to_owned())];
         for path in Path::FIXED.into_iter().map(|(_, path)| path).chain(more) {
             assert_eq!(Path::parse(&path.to_string()), Some(path));
         }

@@ -18,8 +18,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 limits::limit! {
-    /// Maximum number of changes in the hash that leaders of earlier releases request, because each change costs a read.
-    const HISTORY_CHANGES_MAX: usize = 10_000, random_min 1;
     /// Time after which the client gets its response, while the defragmentation continues in the background. It is
     /// shorter than the 5 s for which etcdctl waits by default.
     const DEFRAGMENT_TIMEOUT: Duration = Duration::from_secs(3), random_min Duration::from_millis(1);
@@ -80,16 +78,6 @@ impl Server {
             hash
         });
         hashing.await.ok()
-    }
-
-    /// Returns the hash of the changes from one revision to another, both included ([`mvcc::View::hash_history`]). If
-    /// there are more than about `HISTORY_CHANGES_MAX` changes, the hash covers only about that many, starting at
-    /// `from`. Returns `None` if the computation has panicked, or the runtime is stopping.
-    pub async fn hash_history(&self, from: i64, to: i64) -> Option<mvcc::Result<mvcc::PastHash>> {
-        let view = self.view();
-        let changes_max = HISTORY_CHANGES_MAX.get();
-        let hash = move || view.hash_history(from, to, changes_max);
-        tokio::task::spawn_blocking(hash).await.ok()
     }
 
     /// Returns the number of this member's proposals that wait for a result, excluding membership changes.

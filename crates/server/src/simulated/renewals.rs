@@ -25,7 +25,7 @@ impl Member {
         })
     }
 
-    /// Like [`Member::renew`], for a batch without a term, as earlier releases forward it.
+    /// Like [`Member::renew`], for a batch without a term.
     pub fn renew_in_batch(&mut self, id: i64) -> Receiver<Option<i64>> {
         let shared = Arc::clone(self.shared());
         self.start_renewal(async move {

@@ -10,7 +10,7 @@ use crate::peer_api::mock::{padded_json, padded_message};
 use crate::peer_messages::request_body::PEER_BODY_TIMEOUT;
 use crate::simulated::testing::put;
 use crate::test_clock::assert_takes;
-use crate::{RENEWALS_PATH, RenewBatchRequest, RenewBatchResponse};
+use crate::{RENEWALS_PATH, RenewBatchResponse};
 use api::etcdserverpb::{
     InternalRaftRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseTimeToLiveRequest,
@@ -98,10 +98,6 @@ async fn invalid_requests_of_other_members_are_rejected_as_by_etcd() {
         ("POST /quorate/digest", "c1", b"", 412, "cluster ID mismatch"),
         ("POST /quorate/digest", "", b"\xff", 400, "error unmarshalling request"),
         ("POST /quorate/digest", "", b"", 404, "this member runs another release"),
-        ("POST /quorate/history/2-9", "", b"", 405, bad_method),
-        ("GET /quorate/history/2-9", "c1", b"", 412, "cluster ID mismatch"),
-        ("GET /quorate/history/2", "", b"", 400, "the path must end with two revisions, like 2-9"),
-        ("GET /quorate/history/2-9", "", b"", 400, "mvcc: required revision is a future revision"),
         ("GET /leases", "", b"", 405, bad_method),
         ("POST /leases", "", b"\xff", 400, bad_body),
         ("GET /quorate/leases", "", b"", 405, bad_method),
@@ -207,7 +203,7 @@ async fn a_leader_replies_with_the_times_and_keys_of_the_requested_leases() {
             .map(|body| LeaseKeepAliveResponse::decode(body).expect("the response is valid"));
         assert_eq!(renewed.map(|renewed| (renewed.id, renewed.ttl)), ttl.map(|ttl| (id, ttl)));
     }
-    let renewals = RenewBatchRequest { ids: vec![8, 9, 7] }.encode_to_vec();
+    let renewals = ForwardedBatch { ids: vec![8, 9, 7], term: None }.encode_to_vec();
     let renewed = request(RENEWALS_PATH, renewals).await.expect("the member is the leader");
     let renewed = RenewBatchResponse::decode(renewed).expect("the response is valid");
     // Lease 9 does not exist, so its time to live is 0.
