@@ -19,7 +19,7 @@ pub const NAME_BYTES_MAX: usize = 32_768;
 
 /// Maximum length of a name in an applied entry, in bytes: the maximum length of a key in Quorate's store.
 ///
-/// Compat: members of earlier Quorate releases propose and store names of up to this length. During an upgrade, an
+/// Format: logs and stores of earlier releases can have names of up to this length. During an upgrade, an
 /// entry must have the same result on all members, because their auth revisions would differ otherwise.
 const APPLIED_NAME_BYTES_MAX: usize = u16::MAX as usize;
 

@@ -243,7 +243,7 @@ struct LastSegment {
     builder: FooterBuilder,
     /// The file already has a valid footer.
     sealed: bool,
-    /// The file has an earlier format, so nothing is appended to it.
+    /// Format: the file has an earlier format, so nothing is appended to it.
     has_older_format: bool,
 }
 

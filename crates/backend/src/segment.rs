@@ -107,7 +107,7 @@ pub(crate) enum HeadState {
     Valid,
     /// The head is valid, and the segment starts within a commit that began in an earlier segment.
     WithinCommit,
-    /// The head is valid and has an earlier format. Nothing more is appended to the file.
+    /// Format: the head is valid and has an earlier format. Nothing more is appended to the file.
     Older,
     /// The file has no head, because the power failed before it was written.
     Unwritten,

@@ -509,7 +509,7 @@ fn reserve(file: &dyn File, offset: u64, len: u64) -> Result<()> {
     Ok(())
 }
 
-/// Removes the temporary directory `<dir>.tmp`, in which earlier versions of Quorate created a log.
+/// Removes the temporary directory `<dir>.tmp`. Format: earlier releases created a log in it.
 fn remove_old_temporary_dir(fs: &dyn Fs, dir: &Path) -> Result<()> {
     let mut temporary = dir.as_os_str().to_owned();
     temporary.push(".tmp");

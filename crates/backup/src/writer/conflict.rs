@@ -26,7 +26,7 @@ pub(super) fn find(
         _ if ![0, context.header.cluster_id].contains(&header.cluster_id) => true,
         Some(beginning) => history.relation(beginning) == Relation::Different,
         None if history.is_copy => true,
-        // Compat: earlier releases record no beginning. Only a forced cluster goes back to a lower revision.
+        // Format: earlier releases record no beginning. Only a forced cluster goes back to a lower revision.
         None => {
             history.forced_at == 0
                 && timeline.alive_until <= began

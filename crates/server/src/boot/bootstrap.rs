@@ -355,7 +355,7 @@ fn fill_storage(
         // could stay without a leader. This member would need the new member's vote, but would not report its addition
         // as committed. The new member would therefore never campaign, and would deny its vote if its log is longer.
         //
-        // After a power failure under an earlier release, the log can have an uncommitted entry of another term at this
+        // Format: after a power failure under an earlier release, the log can have an uncommitted entry of another term at this
         // index. The commit index then stays unchanged, and the start continues. `recover::check_same_history` does not
         // reject this case, because it detects only the large jump in terms that follows a lost log.
         let (index, term) = (machine.consistent_index(), machine.term());

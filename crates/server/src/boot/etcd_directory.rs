@@ -180,7 +180,7 @@ pub(crate) fn fill_new_store(
 }
 
 /// Renames etcd's database if it was imported, and warns about any other file with its name. `last_index` is the last
-/// entry of the log. Earlier releases of Quorate left the file in place, so every start calls this.
+/// entry of the log. Format: earlier releases of Quorate left the file in place, so every start calls this.
 ///
 /// A failure is only logged: the member itself does not need the file.
 pub(crate) fn rename_imported(dirs: &Dirs, machine: &StateMachine, last_index: u64) {

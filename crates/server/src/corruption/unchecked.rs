@@ -1,7 +1,7 @@
 //! Compares the keys of an *unchecked* store with those of the other members. A store is unchecked if it may contain
 //! writes that were applied without a permission check.
 //!
-//! The first version of Quorate did not support users. In a cluster with authentication, a member with that version
+//! Format: the first version of Quorate did not support users. In a cluster with authentication, a member with that version
 //! also applied the writes that the other members rejected for lack of permission. So its keys can differ from theirs,
 //! and the store does not show whether they do. A member that starts with such a store therefore serves no clients
 //! until a majority of the voters has the same keys. If its keys differ from those of any member that replies, it

@@ -124,7 +124,7 @@ impl Finding {
         }
     }
 
-    /// Reads a finding of an earlier release, which has saved only the text.
+    /// Reads a finding from its text. Format: earlier releases have saved only that.
     pub(crate) fn from_text(part: Part, text: &str) -> Self {
         let is_file =
             |word: &&str| [".seg", ".wal", ".snap"].iter().any(|suffix| word.ends_with(suffix));

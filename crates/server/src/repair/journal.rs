@@ -12,7 +12,7 @@ use std::path::Path;
 /// The keys of both maps are the numbers of parts.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Journal {
-    /// Compat: earlier releases read and write only these texts, and not `findings`.
+    /// Format: earlier releases read and write only these texts, and not `findings`.
     #[prost(btree_map = "int32, string", tag = "1")]
     damage: BTreeMap<i32, String>,
     #[prost(btree_map = "int32, uint64", tag = "2")]

@@ -472,7 +472,7 @@ impl<O: EventHandler> ApplyStage<O> {
         self.term = term;
         self.shared.expiry().load(self.machine.lessor().list());
         self.shared.lease_audit.forget_creators();
-        // The snapshot can contain writes of an earlier version that did not check permissions. Its keys must then be
+        // Format: the snapshot can contain writes of an earlier version that did not check permissions. Its keys must then be
         // compared with those of the other members (`corruption/unchecked.rs`).
         self.shared.comparison.unchecked.send_replace(self.machine.may_lack_permission_checks());
         self.shared.comparison.suspected_from.send_replace(0);

@@ -42,7 +42,7 @@ pub(super) fn read_text(path: &Path) -> Result<Option<String>, Exit> {
     doctor::folder::read_text(path).map_err(Exit::error)
 }
 
-/// Earlier releases keep no journal, and a rebuilt folder has lost it.
+/// Format: earlier releases keep no journal, and a rebuilt folder has lost it.
 fn read_journal(path: &Path, host_folders: &[PathBuf]) -> Result<Journal, Exit> {
     let mut journal = Journal::read(path).map_err(Exit::error)?;
     for dir in host_folders {

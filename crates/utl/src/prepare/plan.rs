@@ -32,7 +32,7 @@ const REQUEST_BYTES_MIN: usize = 1 << 10;
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum OnEdit {
     Fail,
-    /// Compat: scripts edit the hosts' files, and later add a host with the whole list of members.
+    /// Scripts edit the hosts' files, and later add a host with the whole list of members.
     Keep,
 }
 

@@ -123,7 +123,7 @@ fn is_own(folder: &Folder, replayed: &Replayed) -> bool {
     if !replayed.owner.is_empty() {
         return replayed.owner.starts_with(&backup::owner(&folder.file.token));
     }
-    // Compat: earlier releases record no owner.
+    // Format: earlier releases record no owner.
     let mut urls =
         replayed.store.machine.cluster().members().flat_map(|member| &member.client_urls);
     urls.any(|url| folder.journal.has(Journal::HOST, url))

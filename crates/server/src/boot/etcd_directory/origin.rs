@@ -1,6 +1,6 @@
 //! Decides whether the store was imported from a database file.
 //!
-//! Directories of earlier releases have no record of their import, so the content decides. A file without evidence
+//! Format: directories of earlier releases have no record of their import, so the content decides. A file without evidence
 //! counts as not imported, because the operator is advised to remove an imported one.
 
 use super::EtcdDatabase;
