@@ -160,7 +160,7 @@ mod tests {
             Config::new("a").set("data-dir", "b").join().set("discovery-password", "secret");
         assert!(!format!("{config:?}").contains("secret"), "{config:?}");
         let config = config.check().expect("the settings are valid").config;
-        assert_eq!((config.data_dir, config.new_cluster), (PathBuf::from("b"), false));
+        assert_eq!((config.data_dir, config.bootstrap.new_cluster), (PathBuf::from("b"), false));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! The configuration of a member. `crates/config` creates it from flags, environment variables and the
 //! configuration file. That crate also validates the values, and this crate assumes that they are valid.
 
-use crate::AuthToken;
 use crate::container::MEMORY_BUDGET;
+use crate::credentials::auth_token::AuthToken;
 use member::InitialCluster;
 use net::TlsOptions;
 use std::net::IpAddr;

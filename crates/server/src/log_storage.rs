@@ -6,7 +6,7 @@
 //! - The file is only a cache. If it cannot be read, the leader sends the follower another snapshot. A member that has not
 //!   applied the entries, or has no snapshot, exits, and its next start reads them from the log.
 
-use crate::Fatal;
+use crate::error::Fatal;
 use bytes::Bytes;
 use prost::Message as _;
 use raft::{MemoryStorage, RawNode, Storage, StorageError};

@@ -1,6 +1,6 @@
 //! Gives each error of a member a [`FatalKind`], which decides its remedy, and whether a repair starts.
 
-use crate::Fatal;
+use crate::error::Fatal;
 use apply::{ImageError, RestoreError};
 use std::io::ErrorKind;
 

@@ -3,6 +3,8 @@
 
 pub(crate) mod backup_thread;
 
+use crate::damage::repairs::Repairs;
+use crate::error::Fatal;
 use crate::queues::inputs::StoreRequest;
 use crate::queues::renewal_queue::RenewalQueue;
 use crate::queues::wakeup::WakingSender;
@@ -10,7 +12,6 @@ use crate::server::backup_thread::BackupThread;
 use crate::shared::Shared;
 use crate::sync::{JoinHandle, Mutex, lock};
 use crate::watches::Watches;
-use crate::{Fatal, Repairs};
 use net::{Boxed, Dialer, boxed};
 use peer::Transport;
 use std::sync::Arc;

@@ -16,8 +16,10 @@ pub(crate) mod service;
 pub(crate) mod waiters;
 
 use crate::booted::Booted;
+use crate::config::Config;
 use crate::credentials::state::Users;
 use crate::damage::records::RecordRepair;
+use crate::damage::repairs::Repairs;
 use crate::data_dir::Dirs;
 use crate::log_storage::LogStorage;
 use crate::metrics::Metrics;
@@ -27,7 +29,6 @@ use crate::queues::wakeup::WakingSender;
 use crate::sync::{Mutex, MutexGuard, lock};
 use crate::times::Times;
 use crate::v2_keys::{JoinGate, V2Keys};
-use crate::{Config, Repairs};
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use apply_lag::ApplyLag;
 use comparison::Comparison;

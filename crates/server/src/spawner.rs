@@ -1,7 +1,8 @@
 //! [`Spawner`]: starts the background tasks of a member. Each subsystem has one function `spawn` that uses it.
 
+use crate::error::Fatal;
+use crate::server::Server;
 use crate::stages::threads::FailureReporter;
-use crate::{Fatal, Server};
 use net::boxed;
 use std::sync::Arc;
 use tokio::task::JoinSet;

@@ -1,11 +1,13 @@
 //! Runs the writer of the continuous backup (`crates/backup`) on a thread, and connects it to the peers.
 
 use crate::background::{self, Priority};
+use crate::config::Config;
+use crate::error::Fatal;
 use crate::peer_messages::Path;
 use crate::queues::inputs::ApplyRequest;
+use crate::server::Server;
 use crate::server::backup_thread::BackupThread;
 use crate::shared::Shared;
-use crate::{Config, Fatal, Server};
 use backup::{Feed, POLL_PERIOD, Report, Source, Step, Target, Writer};
 use peer::internal::PeerRequest;
 use prost::Message as _;

@@ -6,11 +6,12 @@
 //! work does not wait, but files that the compactor replaces keep their disk space until the image is complete.
 
 use crate::background::{self, Priority};
+use crate::error::Error;
 use crate::metrics::Metrics;
 use crate::queues::driver::Input;
 use crate::queues::inputs::{ApplyRequest, SnapshotState};
+use crate::server::Server;
 use crate::shared::Shared;
-use crate::{Error, Server};
 use apply::Image;
 use bytes::{Bytes, BytesMut};
 use futures_util::Stream;
@@ -305,7 +306,7 @@ async fn request_image(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
+    use crate::config::Config;
     use crate::peer_api::mock::MockMember;
     use crate::peers::network;
     use crate::simulated::Stage;

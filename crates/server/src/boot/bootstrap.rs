@@ -9,23 +9,19 @@
 //! - if the log has no hard state, the member has neither voted nor acknowledged an entry. Its first start was
 //!   interrupted, and can safely be repeated.
 
-use crate::boot::etcd_directory;
-use crate::boot::force_new_cluster;
-use crate::boot::proven_commit;
-use crate::boot::recover;
-use crate::boot::restored;
-use crate::boot::short_log;
-use crate::boot::without_log;
+use crate::boot::{
+    etcd_directory, force_new_cluster, proven_commit, recover, restored, short_log, without_log,
+};
 use crate::booted::Booted;
-use crate::data_dir::Dirs;
+use crate::config::Config;
 use crate::data_dir::log::{self, log_behind_store_error, only_member};
 use crate::data_dir::store::{self, restore};
-use crate::data_dir::{install, log_failed_cleanup};
+use crate::data_dir::{Dirs, install, log_failed_cleanup};
+use crate::error::Fatal;
 use crate::log_storage::LogStorage;
 use crate::membership::initial_members::InitialMembers;
 use crate::membership::intent::Intent;
 use crate::membership::join::JoinedCluster;
-use crate::{Config, Fatal};
 use apply::{RestoredMachine, StateMachine};
 use prost::Message as _;
 use raft::{MemoryStorage, RawNode};

@@ -2,13 +2,15 @@
 
 use super::table::{DiskFacts, History, Log, Plan, Store};
 use super::without_log;
+use crate::config::Config;
 use crate::damage::finding::{Finding, Part};
+use crate::damage::repairs::Repairs;
 use crate::data_dir::{Dirs, history_file};
+use crate::error::Fatal;
 use crate::membership::decisions::Start;
 use crate::membership::intent::{Force, Intent};
 use crate::repair::journal;
 use crate::repair::own_files::{OwnFiles, store_verifies};
-use crate::{Config, Fatal, Repairs};
 use lineage::{Exit, Record};
 use std::sync::Arc;
 

@@ -24,7 +24,8 @@ use crate::data_dir::Dirs;
 use crate::data_dir::install::{self, Database};
 use crate::data_dir::layout::IMPORTED;
 use crate::data_dir::store::{self, OldStore};
-use crate::{Fatal, v2_keys};
+use crate::error::Fatal;
+use crate::v2_keys;
 use apply::StateMachine;
 use backend::{Bucket, Opened};
 use raftpb::{Entry, Snapshot};
@@ -248,7 +249,8 @@ mod tests {
     #[test]
     fn a_database_without_keys_is_ignored_and_one_with_damaged_keys_is_an_error() {
         let home = tempfile::tempdir().expect("a temporary directory");
-        let config = crate::Config { data_dir: home.path().to_owned(), ..Default::default() };
+        let config =
+            crate::config::Config { data_dir: home.path().to_owned(), ..Default::default() };
         let dirs = Dirs::new(&config, &Arc::default());
         dirs.fs.create_dir_all(&dirs.snap).expect("the directory is writable");
         let read = |bucket, is_damaged: bool| {

@@ -15,7 +15,8 @@
 //! - If another member is a learner, Quorate removes it. etcd keeps it if a snapshot lists it.
 //! - If this member is a learner, Quorate promotes it to a voter. etcd does not.
 
-use crate::{Config, Fatal};
+use crate::config::Config;
+use crate::error::Fatal;
 use apply::StateMachine;
 use bytes::Bytes;
 use member::{format_id, promote_context};

@@ -6,11 +6,12 @@
 use super::auto_join::joining_file;
 use super::auto_join::search::Obstacle;
 use super::backup_listing::BackupListing;
+use crate::config::Config;
 use crate::data_dir::{Dirs, Layout, log_failed_cleanup, remove_dir};
+use crate::error::Fatal;
 use crate::membership::decisions::{Reply, Start};
 use crate::membership::neighbours::Neighbours;
 use crate::offline::{self, ProgressFilter, Restore};
-use crate::{Config, Fatal};
 use backup::Target;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -3,11 +3,12 @@
 use super::bootstrap::Files;
 use super::force_new_cluster;
 use crate::booted::Booted;
+use crate::config::Config;
 use crate::data_dir::log::only_member;
 use crate::data_dir::{Dirs, history_file};
+use crate::error::Fatal;
 use crate::membership::decisions::Start;
 use crate::membership::intent::{Force, Intent};
-use crate::{Config, Fatal};
 use apply::StateMachine;
 use lineage::{EMPTY_ORIGIN, Position, Record};
 

@@ -10,11 +10,12 @@
 //!   `short_log.rs` has the exceptions.
 
 use super::etcd_directory;
+use crate::config::Config;
 use crate::data_dir::Dirs;
 use crate::data_dir::log::{self, SKIPPED_TERMS, StoreState, Tail, only_member};
+use crate::error::Fatal;
 use crate::membership::intent::{FirstStart, Intent};
 use crate::membership::peer_urls::is_same_text;
-use crate::{Config, Fatal};
 use apply::StateMachine;
 use member::{Cluster, Member};
 use raftpb::HardState;

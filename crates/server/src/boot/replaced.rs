@@ -3,8 +3,8 @@
 //! The directories of a member are `<first>`, and `<first>-recovery-<id>` or `<first>/recovery-<id>`. A start from a recovery
 //! puts a mark into the others.
 
-use crate::Fatal;
 use crate::data_dir::{Layout, log_failed_cleanup};
+use crate::error::Fatal;
 use std::path::{Path, PathBuf};
 use vfs::{Fs, OpenMode};
 

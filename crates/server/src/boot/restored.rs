@@ -4,8 +4,9 @@
 //! cluster would seem to continue the restored data, and its writes would be applied to it.
 
 use super::etcd_directory;
+use crate::config::Config;
 use crate::data_dir::{Dirs, Layout, store};
-use crate::{Config, Fatal};
+use crate::error::Fatal;
 use raftpb::wal::Snapshot;
 use std::path::Path;
 

@@ -6,10 +6,12 @@
 //!
 //! With `--force-new-cluster`, the member continues in both cases.
 
+use crate::config::Config;
 use crate::data_dir::log::only_member;
 use crate::data_dir::{Dirs, Layout, replace_file};
+use crate::error::Fatal;
 use crate::membership::intent::Intent;
-use crate::{Config, Fatal, offline};
+use crate::offline;
 use member::Cluster;
 use std::path::absolute;
 use std::sync::Arc;

@@ -53,7 +53,7 @@
 //! wait or refuse. Either its store only lacks some records. Or a peer has proved that its disk is an old copy, and the peers have no
 //! quorum without its log; the guard then keeps it from voting.
 
-use crate::RepairMode;
+use crate::config::RepairMode;
 use crate::membership::intent::{FirstStart, Intent};
 
 /// The knowledge about a data directory. A start first lists names. It examines the files only after it has found damage,

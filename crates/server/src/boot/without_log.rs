@@ -9,15 +9,13 @@
 //!   without the other members;
 //! - files from which no member can continue, such as raft snapshots without a store, cause an error.
 
-use crate::boot::etcd_directory;
-use crate::boot::recover;
-use crate::boot::short_log;
-use crate::data_dir::Dirs;
+use crate::boot::{etcd_directory, recover, short_log};
+use crate::config::Config;
 use crate::data_dir::layout::{IMPORTED, PARTIAL};
 use crate::data_dir::store::{self, OldStore};
-use crate::data_dir::{Layout, removed_data};
+use crate::data_dir::{Dirs, Layout, removed_data};
+use crate::error::Fatal;
 use crate::membership::intent::Intent;
-use crate::{Config, Fatal};
 use backend::Opened;
 use member::Cluster;
 use std::path::{Path, PathBuf};

@@ -4,9 +4,10 @@
 //! `MemberHash`, which is the hash together with the member's current revision.
 
 use super::{HashError, MemberHash, PeerHash};
+use crate::error::Error;
 use crate::peer_messages::join_all_small::join_all_small;
 use crate::peer_messages::{HashKvRequest, HashKvResponse, Path};
-use crate::{Error, Server};
+use crate::server::Server;
 use bytes::Bytes;
 use identity::format_id;
 use member::Member;

@@ -5,8 +5,9 @@
 use super::hash_request::{key_hash_request, to_peer_hash};
 use super::{PeerHash, may_serve_clients};
 use crate::booted::Booted;
+use crate::config::{Config, RepairMode};
+use crate::error::Fatal;
 use crate::peer_messages::join_all_small::join_all_small;
-use crate::{Config, Fatal, RepairMode};
 use go::format_duration;
 use identity::format_id;
 use member::{Cluster, Member};
@@ -105,10 +106,10 @@ impl InitialCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Server;
     use crate::config::CorruptionConfig;
     use crate::peer_api::mock::MockMember;
     use crate::peer_messages::HashKvResponse;
+    use crate::server::Server;
     use crate::simulated::testing::{SingleMember, put};
     use mvcc::KeyHash;
     use std::sync::{Arc, Mutex};

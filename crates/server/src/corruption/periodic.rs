@@ -3,7 +3,8 @@
 
 use super::hash_request::{own_hash, request_hashes};
 use super::{CompactionHashes, find_corrupt_member};
-use crate::{Error, Server};
+use crate::error::Error;
+use crate::server::Server;
 use api::etcdserverpb::AlarmType;
 use go::format_duration;
 use identity::format_id;
@@ -92,7 +93,7 @@ async fn raise_corrupt_alarm(server: &Server, member: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
+    use crate::config::Config;
     use crate::peer_api::mock::MockMember;
     use crate::peer_messages::{HashKvRequest, HashKvResponse};
     use crate::simulated::testing::put;

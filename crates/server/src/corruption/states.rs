@@ -10,12 +10,12 @@
 
 use super::digest::{Digest, DigestRequest, Verdict};
 use super::hash_request::{has_same_keys, own_hash};
-use crate::Server;
 use crate::corruption::digest;
 use crate::damage::finding::Part;
 use crate::peer_messages::Path;
 use crate::peer_messages::join_all_small::join_all_small;
 use crate::queues::inputs::ApplyRequest;
+use crate::server::Server;
 use api::version::QUORATE_VERSION;
 use apply::RecentState;
 use peer::internal::PeerRequest;

@@ -13,10 +13,12 @@
 
 use super::hash_request::{has_same_keys, own_hash};
 use super::states::{self, Progress};
+use crate::config::RepairMode;
 use crate::damage::finding::Part;
+use crate::error::{Error, Fatal};
 use crate::peer_messages::join_all_small::join_all_small;
 use crate::queues::inputs::ApplyRequest;
-use crate::{Error, Fatal, RepairMode, Server};
+use crate::server::Server;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -207,14 +209,14 @@ mod tests {
         ];
         for (learners, voters, result) in cases {
             let dir = tempfile::tempdir().expect("a temporary directory");
-            let config = crate::Config {
+            let config = crate::config::Config {
                 data_dir: dir.path().to_owned(),
                 raft: RaftConfig {
                     max_learners: 3,
                     strict_reconfig_check: false,
                     ..<_>::default()
                 },
-                ..crate::Config::default()
+                ..crate::config::Config::default()
             };
             let server = Server::start(config).await.expect("the directory is new");
             assert!(server.ready().await);

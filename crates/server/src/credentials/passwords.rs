@@ -10,8 +10,8 @@
 //! After a successful check, a fast keyed hash (HMAC) of the password is cached, so that later logins need no check. This
 //! hash and its key are only in memory.
 
-use crate::Error;
 use crate::background::{self, Priority};
+use crate::error::Error;
 use aws_lc_rs::hmac;
 use aws_lc_rs::rand::SystemRandom;
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! [`Finding`], one piece of known damage, and [`Wait`], the reason why its repair does not proceed.
 
-use crate::Fatal;
+use crate::error::Fatal;
 use std::path::Path;
 
 /// The part of a member's data that is damaged. Later parts need larger repairs.

@@ -1,6 +1,6 @@
 //! [`RecordRepair`]: receives the findings of the store, and lets readers wait for a round.
 
-use crate::RepairMode;
+use crate::config::RepairMode;
 use crate::damage::finding::{Finding, Part};
 use crate::damage::repairs::Repairs;
 use backend::{DamageListener, Reader};

@@ -2,8 +2,8 @@
 //!
 //! A member also runs without the file: it then remembers nothing about its peers, as after an import from etcd.
 
-use crate::Fatal;
 use crate::data_dir::{Dirs, replace_file};
+use crate::error::Fatal;
 use apply::StateMachine;
 use backend::Bucket;
 use bolt::Source as _;

@@ -19,11 +19,9 @@
 //! A leader that runs Quorate sends a store stream instead. Step 1 then fills a store ([`received_stores`]), which takes
 //! the place of both the database and `store.new`.
 
-use crate::Fatal;
-use crate::data_dir::Dirs;
-use crate::data_dir::log_failed_cleanup;
-use crate::data_dir::received_stores;
 use crate::data_dir::store::{self, OldStore};
+use crate::data_dir::{Dirs, log_failed_cleanup, received_stores};
+use crate::error::Fatal;
 use crate::metrics::Metrics;
 use backend::Opened;
 use bolt::ReadAt;
@@ -163,10 +161,11 @@ mod tests {
     #[test]
     fn an_invalid_database_is_deleted() {
         let dir = tempfile::tempdir().unwrap();
-        let config = crate::Config { data_dir: dir.path().to_owned(), ..Default::default() };
+        let config =
+            crate::config::Config { data_dir: dir.path().to_owned(), ..Default::default() };
         let dirs = Dirs::new(&config, &Arc::default());
         dirs.fs.create_dir_all(&dirs.snap).unwrap();
-        let single = SingleMember::start(crate::Config::default());
+        let single = SingleMember::start(crate::config::Config::default());
         let (mut image, mut damaged) =
             (single.member.with_machine(|machine| machine.image()), Vec::new());
         bolt::write_image(&mut image, bolt::PageBytes::default(), &mut damaged).unwrap();
@@ -182,12 +181,12 @@ mod tests {
     #[test]
     fn a_disk_error_during_the_check_does_not_delete_a_saved_database() {
         let disk = vfs::MemFs::new();
-        let config = crate::Config { data_dir: "/data".into(), ..Default::default() };
+        let config = crate::config::Config { data_dir: "/data".into(), ..Default::default() };
         let mut dirs = Dirs::new(&config, &Arc::default());
         dirs.fs = Arc::new(disk.clone());
         dirs.snap_fs = Arc::new(disk.clone());
         disk.create_dir_all(&dirs.snap).unwrap();
-        let single = SingleMember::start(crate::Config::default());
+        let single = SingleMember::start(crate::config::Config::default());
         let (mut image, mut database) =
             (single.member.with_machine(|machine| machine.image()), Vec::new());
         bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database).unwrap();

@@ -1,6 +1,6 @@
 //! [`Layout`]: the name of everything in a data directory. `docs/formats/directory.md` says what writes and deletes each.
 
-use crate::Config;
+use crate::config::Config;
 use std::path::{Path, PathBuf};
 
 /// The directory of a restore or an export, until it is complete. A separate log has a subdirectory with this name.

@@ -1,7 +1,8 @@
 //! Reads the log, and starts it again from a store.
 
 use super::{Dirs, clean_stop};
-use crate::{Config, Fatal};
+use crate::config::Config;
+use crate::error::Fatal;
 use apply::StateMachine;
 use lineage::Position;
 use member::Cluster;

@@ -17,8 +17,9 @@ pub(crate) mod vacancies;
 
 pub use layout::Layout;
 
+use crate::config::Config;
+use crate::error::Fatal;
 use crate::metrics::{Metrics, Part, measured_disk};
-use crate::{Config, Fatal};
 use std::ops::Deref;
 use std::path::Path;
 use std::sync::Arc;

@@ -9,10 +9,9 @@
 //! They are next to `store`, because a power failure during a rename between two directories can leave both names.
 //! Removing the leftover would then empty the member's store.
 
-use crate::Fatal;
-use crate::data_dir::Dirs;
 use crate::data_dir::layout::RECEIVED;
-use crate::data_dir::store;
+use crate::data_dir::{Dirs, store};
+use crate::error::Fatal;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -113,7 +112,7 @@ fn temporary_path(dirs: &Dirs) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
+    use crate::config::Config;
     use crate::simulated::testing::SingleMember;
     use std::sync::Arc;
     use vfs::MemFs;

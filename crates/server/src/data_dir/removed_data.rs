@@ -9,7 +9,7 @@
 //! gets its final name. A start that finds the temporary name completes the renaming. Otherwise, that start would find
 //! data without a log, and fail.
 
-use crate::Config;
+use crate::config::Config;
 use crate::data_dir::history_file;
 use crate::data_dir::layout::{Layout, number_in, numbered_path, removing_path, set_aside_path};
 use lineage::Record;

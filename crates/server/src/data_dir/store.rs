@@ -1,7 +1,8 @@
 //! Opens, receives and replaces the store.
 
 use super::{Dirs, log_failed_cleanup, remove_dir};
-use crate::{Config, Fatal};
+use crate::config::Config;
+use crate::error::Fatal;
 use apply::stream::Head;
 use apply::{RestoredMachine, Settings, StateMachine};
 use backend::Opened;

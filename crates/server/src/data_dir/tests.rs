@@ -3,8 +3,9 @@
 use super::log::{self, StoreState, Tail};
 use super::store::{self, OldStore};
 use super::{Dirs, Layout};
+use crate::config::Config;
+use crate::error::Fatal;
 use crate::simulated::testing::SingleMember;
-use crate::{Config, Fatal};
 use raftpb::wal::Metadata;
 use raftpb::{Entry, HardState};
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! Passes the driver's inputs and outputs through the member's [`Guard`].
 
-use crate::Config;
+use crate::config::Config;
 use crate::log_storage::{LogStorage, batches};
 use crate::queues::driver::{Input, Outbox};
 use crate::shared::Shared;

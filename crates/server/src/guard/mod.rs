@@ -3,8 +3,8 @@
 
 pub(crate) mod gate;
 
-use crate::Fatal;
 use crate::data_dir::{history_file, removed_data};
+use crate::error::Fatal;
 use crate::membership::decisions::{ClusterIdentity, Start};
 use crate::shared::Shared;
 use lineage::{Channel, Greeting, Record};

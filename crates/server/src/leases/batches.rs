@@ -9,12 +9,13 @@
 //! The follower then forwards that renewal again in a request of its own, as etcd does (`requests/forward.rs`). So such a lease
 //! does not delay the other renewals of its batch.
 
+use crate::error::Error;
 use crate::peer_messages::Path;
 use crate::queues::driver::FollowerTerm;
 use crate::queues::renewal_queue::{FORWARDED_RENEWALS_MAX, ForwardedRenewal};
 use crate::requests::forward::LEADER_REPLY_TIMEOUT;
+use crate::server::Server;
 use crate::shared::Shared;
-use crate::{Error, Server};
 use peer::internal::PeerRequest;
 use prost::Message;
 use tokio::sync::mpsc;
@@ -115,9 +116,10 @@ async fn send_batch(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Config;
     use crate::leases::expiry;
     use crate::peer_api::mock::MockMember;
-    use crate::{Config, RENEWALS_PATH};
+    use crate::peer_messages::RENEWALS_PATH;
     use api::etcdserverpb::{
         InternalRaftRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     };

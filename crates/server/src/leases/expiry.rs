@@ -2,7 +2,7 @@
 //!
 //! A *checkpoint* is a record of a lease's remaining time in the log, from which the next leader continues.
 
-use crate::Error;
+use crate::error::Error;
 use crate::requests::propose::{result_of, waiter};
 use crate::shared::Shared;
 use crate::shared::lease_audit::ExpiryRequest;

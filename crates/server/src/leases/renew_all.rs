@@ -3,8 +3,9 @@
 //! A lease that gets no result in this way is renewed individually: that path waits for a leader, works with a leader that
 //! runs etcd, and distinguishes a missing lease from a failure. The first missing lease starts a search for all others.
 
+use crate::error::Error;
 use crate::queues::inputs::ApplyRequest;
-use crate::{Error, Server};
+use crate::server::Server;
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -124,8 +125,9 @@ fn unfinished<T>(results: &[Option<T>]) -> impl Iterator<Item = usize> {
 #[cfg(test)]
 mod tests {
     use crate::leases::batches::ForwardedBatch;
+    use crate::leases::batches::RenewBatchResponse;
     use crate::peer_api::mock::MockMember;
-    use crate::{RENEWALS_PATH, RenewBatchResponse};
+    use crate::peer_messages::RENEWALS_PATH;
     use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
     use prost::Message as _;
     use std::sync::Arc;

@@ -10,7 +10,7 @@
 //! recorded time, so a renewal must remove the checkpoint first.
 
 use super::expiry::checkpoints;
-use crate::Error;
+use crate::error::Error;
 use crate::queues::driver::{FollowerTerm, Input};
 use crate::requests::propose::{result_of, waiter};
 use crate::shared::Shared;
@@ -209,10 +209,11 @@ pub(super) fn not_primary() -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Config;
     use crate::peer_api::mock::MockMember;
+    use crate::server::Server;
     use crate::simulated::testing::SingleMember;
     use crate::stages::channels::APPLY_REQUESTS_MAX;
-    use crate::{Config, Server};
     use api::etcdserverpb::{
         AlarmType, InternalRaftRequest, LeaseGrantRequest, LeaseKeepAliveResponse,
     };

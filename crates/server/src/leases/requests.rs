@@ -7,11 +7,12 @@
 //! leadership cannot be confirmed for another reason, the client receives the error `not a primary lessor`, and tries
 //! another member.
 
+use crate::error::Error;
 use crate::leases::renewal::not_primary;
 use crate::peer_messages::LeaseTimes;
 use crate::queues::inputs::ApplyRequest;
+use crate::server::Server;
 use crate::shared::lease_audit::{ExpiredLease, Revocation};
-use crate::{Error, Server};
 use crossbeam_channel::TrySendError;
 use lease::{ExpiryError, TimeToLive};
 use tokio::sync::oneshot;

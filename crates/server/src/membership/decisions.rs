@@ -4,11 +4,12 @@
 //! Invariant: each decision that changes something needs proof. A status code, a timeout or a DNS answer is none,
 //! because a proxy or an outdated record can produce it.
 
+use crate::config::Config;
 use crate::data_dir::Layout;
+use crate::error::Fatal;
 use crate::membership::callers::Caller;
 use crate::membership::initial_members::InitialMembers;
 use crate::membership::join::{check_new, was_active};
-use crate::{Config, Fatal};
 use lineage::{Exit, History, Record, Relation};
 use member::{Cluster, Member, Version};
 use std::time::Duration;

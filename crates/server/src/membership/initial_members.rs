@@ -1,8 +1,9 @@
 //! The initial members of a new cluster, as specified by the flags. All of its members must have the same
 //! `--initial-cluster`, because the ids and the first entries of the log depend on it.
 
+use crate::config::Config;
+use crate::error::Fatal;
 use crate::membership::peer_urls::PeerUrlMatcher;
-use crate::{Config, Fatal};
 use member::Member;
 use raft::Peer;
 use raftpb::wal::Metadata;

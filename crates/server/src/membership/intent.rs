@@ -1,6 +1,6 @@
 //! [`Intent`]: the flags that influence a start, resolved once.
 
-use crate::{Config, RepairMode};
+use crate::config::{Config, RepairMode};
 use lineage::Record;
 
 /// The request of the operator.

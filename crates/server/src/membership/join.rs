@@ -9,11 +9,12 @@
 //! Source: etcd `server/etcdserver/cluster_util.go`, `api/membership/cluster.go:
 //! ValidateClusterAndAssignIDs`.
 
+use crate::config::Config;
+use crate::error::Fatal;
 use crate::membership::initial_members::InitialMembers;
 use crate::membership::peer_urls::{PeerUrlMatcher, is_same_text};
 use crate::peer_messages::join_all_small::join_all_small;
 use crate::peer_messages::{Path, Versions, is_decided};
-use crate::{Config, Fatal};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use member::{InitialCluster, Member, Version};

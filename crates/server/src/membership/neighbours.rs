@@ -1,6 +1,6 @@
 //! [`Neighbours`]: the requests of a member that starts. The network implements them, and so does the simulator.
 
-use crate::Fatal;
+use crate::error::Fatal;
 use crate::membership::callers::Caller;
 use crate::membership::decisions::{KnownCluster, Reply};
 use crate::membership::join::{JoinedCluster, MemberList};

@@ -1,11 +1,11 @@
 //! Defragmentation of a stopped member's store.
 
 use super::{Progress, ProgressCallback};
+use crate::config::Config;
 use crate::data_dir::Dirs;
 use crate::data_dir::store::{self, restore};
-use crate::error::DiskTooFull;
+use crate::error::{DiskTooFull, Fatal};
 use crate::metrics::Metrics;
-use crate::{Config, Fatal};
 use apply::RestoredMachine;
 use backend::{Liveness as _, Step};
 use mvcc::Budget;

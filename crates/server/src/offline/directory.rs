@@ -10,9 +10,9 @@
 
 use super::unfinished::Unfinished;
 use super::{Progress, ProgressCallback};
-use crate::Fatal;
 use crate::data_dir::layout::{Layout, PARTIAL};
 use crate::data_dir::remove_dir;
+use crate::error::Fatal;
 use bolt::{ItemCallback, PageBytes, Source};
 use raftpb::{Entry, HardState, Snapshot};
 use std::io;
@@ -391,7 +391,7 @@ mod tests {
         };
         let (partial, log) = (data_dir.join(PARTIAL), wal_dir.join(PARTIAL));
         let write = || {
-            let single = SingleMember::start(crate::Config::default());
+            let single = SingleMember::start(crate::config::Config::default());
             let mut image = single.member.with_machine(|machine| machine.image());
             let fs: Arc<dyn Fs> = Arc::new(OsFs);
             new.write_parts(&fs, wal::Options::default(), &partial, &log, &mut |member| {

@@ -6,11 +6,11 @@
 
 use super::directory::{NewMember, check_new};
 use super::{ProgressCallback, Version, entries};
-use crate::data_dir::Dirs;
+use crate::config::Config;
 use crate::data_dir::log::{self, log_behind_store_error, only_member};
-use crate::data_dir::store;
+use crate::data_dir::{Dirs, store};
+use crate::error::Fatal;
 use crate::metrics::Metrics;
-use crate::{Config, Fatal};
 use apply::StateMachine;
 use prost::Message as _;
 use raftpb::wal::Metadata;

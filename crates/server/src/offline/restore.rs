@@ -8,11 +8,11 @@
 
 use super::directory::{NewMember, check_new};
 use super::{Progress, ProgressCallback, not_a_database};
-use crate::config::BootstrapConfig;
+use crate::config::{BootstrapConfig, Config};
 use crate::data_dir::Layout;
 use crate::data_dir::install::open_database;
+use crate::error::Fatal;
 use crate::membership::initial_members::InitialMembers;
-use crate::{Config, Fatal};
 use aws_lc_rs::digest::{Context, Digest, SHA256};
 use backend::{Bucket, Revision, RevisionKey};
 use bolt::{ItemCallback, ReadAt, Reader, Source};

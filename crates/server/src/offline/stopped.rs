@@ -1,8 +1,9 @@
 //! Read access to the data of a stopped member.
 
 use super::export::source_dirs;
+use crate::config::Config;
 use crate::data_dir::store::{self, restore};
-use crate::{Config, Fatal};
+use crate::error::Fatal;
 use apply::{Image, RestoredMachine};
 use bolt::{ItemCallback, Source};
 use std::path::Path;

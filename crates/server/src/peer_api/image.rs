@@ -1,10 +1,10 @@
 //! `POST /quorate/image`: sends the store to a member whose own store is damaged (`repair/whole_store.rs`).
 
-use crate::Server;
 use crate::backup::image::{Format, image_for_repair};
 use crate::membership::neighbours::{ImageRefusal, ImageRequest};
 use crate::peer_messages::request_body;
 use crate::repair::whole_store;
+use crate::server::Server;
 use futures_util::StreamExt as _;
 use http_body_util::StreamBody;
 use hyper::body::{Frame, Incoming};

@@ -2,11 +2,13 @@
 //! to promote a learner, and to admit a member without data.
 
 use super::promotion_check;
-use crate::leases::batches::ForwardedBatch;
+use crate::error::Error;
+use crate::leases::batches::{ForwardedBatch, RenewBatchResponse};
 use crate::peer_messages::bodies::JSON;
 use crate::peer_messages::request_body;
 use crate::requests::admission::Proofs;
-use crate::{Error, NOT_A_LEARNER, RenewBatchResponse, Server};
+use crate::requests::members::NOT_A_LEARNER;
+use crate::server::Server;
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader};
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};

@@ -1,7 +1,7 @@
 //! A mock of another member: an HTTP server that replies to requests as a test specifies.
 
-use crate::config::{BootstrapConfig, RaftConfig};
-use crate::{Config, Server};
+use crate::config::{BootstrapConfig, Config, RaftConfig};
+use crate::server::Server;
 use member::InitialCluster;
 use prost::Message;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

@@ -8,8 +8,10 @@
 //! - The member that the request names as its sender confirms it. That member has checked its client, or promotes
 //!   itself. Any program can send the name, so the confirmation is requested at the member's known peer URL.
 
+use crate::error::Error;
 use crate::peer_messages::Path;
-use crate::{Credentials, Error, Server};
+use crate::server::Server;
+use crate::users::Credentials;
 use hyper::http::request::Parts;
 use peer::internal::PeerRequest;
 use tokio::time::timeout;

@@ -1,8 +1,8 @@
 //! `POST /quorate/relay/<name>`: a call that a member relays to a peer, after it has checked the rights of its own caller.
 //! The program that serves the peer port defines the calls. A peer responds only if the sender confirms its ticket.
 
-use crate::Server;
 use crate::peer_messages::request_body;
+use crate::server::Server;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};

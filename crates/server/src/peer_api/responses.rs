@@ -3,9 +3,10 @@
 
 use super::leader;
 use crate::corruption::{DIGEST_BYTES_MAX, DigestRequest};
+use crate::peer_messages::RENEWALS_PATH;
 use crate::peer_messages::bodies::JSON;
 use crate::peer_messages::{HashKvRequest, HashKvResponse, Path, Versions, request_body};
-use crate::{RENEWALS_PATH, Server};
+use crate::server::Server;
 use hyper::body::{Body as _, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
 use mvcc::Read as _;

@@ -1,9 +1,9 @@
 //! Finds out whether a URL leads to a certain member of this cluster.
 
-use crate::Server;
 use crate::backup::image::Format;
 use crate::peer_messages::Path;
 use crate::peer_messages::join_all_small::join_all_small;
+use crate::server::Server;
 use crate::shared::Shared;
 use net::Dialer;
 use peer::PeerUrl;

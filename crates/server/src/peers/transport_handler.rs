@@ -207,7 +207,7 @@ impl peer::Raft for RaftHandler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
+    use crate::config::Config;
     use crate::requests::members::removal;
     use crate::shared::waiters::Waiter;
     use crate::simulated::testing::SingleMember;

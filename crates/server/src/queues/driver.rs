@@ -4,7 +4,7 @@
 //!
 //! The id of a proposal or a read is the id of its request. The result in `replies` has the same id.
 
-use crate::Error;
+use crate::error::Error;
 use apply::Reply;
 use bytes::Bytes;
 use raft::SoftState;

@@ -228,7 +228,7 @@ pub(crate) struct WalSnapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
+    use crate::config::Config;
     use crate::simulated::testing::{SingleMember, put};
 
     #[test]

@@ -7,10 +7,10 @@
 //! Its peer port still lists the members. Otherwise, peers that were emptied too would found a new cluster.
 
 use super::running::confirms_quorum;
-use crate::Server;
 use crate::damage::finding::{Cause, Finding, Part, Wait};
 use crate::peer_messages::join_all_small::join_all_small;
 use crate::queues::driver::Input;
+use crate::server::Server;
 use crate::shared::service::Service;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,7 +79,7 @@ async fn withdraw(server: &Server) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
+    use crate::config::Config;
     use std::fs;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,14 +3,14 @@
 use super::new_id::{self, Obstacle};
 use super::own_files::OwnFiles;
 use super::{journal, whole_store};
+use crate::config::Config;
 use crate::damage::finding::{Cause, Finding, Part};
-use crate::damage::repairs::Replacement;
+use crate::damage::repairs::{Repairs, Replacement};
 use crate::data_dir::Dirs;
 use crate::membership::decisions::{KnownCluster, Start};
 use crate::membership::intent::Intent;
 use crate::membership::join::JoinedCluster;
 use crate::membership::neighbours::{ImageRefusal, ImageRequest, Neighbours};
-use crate::{Config, Repairs};
 use lineage::Relation;
 use std::collections::BTreeSet;
 

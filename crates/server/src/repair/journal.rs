@@ -1,10 +1,9 @@
 //! Reads and writes the file `member/repair`, which keeps the findings across restarts (`docs/formats/repair.md`).
 
-use crate::Fatal;
 use crate::damage::finding::{Finding, Part};
 use crate::damage::repairs::{Plan, Repairs};
-use crate::data_dir::Dirs;
-use crate::data_dir::replace_file;
+use crate::data_dir::{Dirs, replace_file};
+use crate::error::Fatal;
 use prost::Message as _;
 use std::collections::BTreeMap;
 use std::path::Path;

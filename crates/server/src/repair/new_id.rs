@@ -3,14 +3,14 @@
 //! The cluster makes the change first. Only then is the data set aside, so a refusal leaves it as it is.
 
 use super::journal;
+use crate::config::Config;
 use crate::damage::repairs::{Plan, Repairs, Replacement};
-use crate::data_dir::Dirs;
-use crate::data_dir::removed_data;
+use crate::data_dir::{Dirs, removed_data};
+use crate::error::Fatal;
 use crate::membership::decisions::{KnownCluster, Start};
 use crate::membership::intent::Intent;
 use crate::membership::join::JoinedCluster;
 use crate::membership::neighbours::{Neighbours, Refusal};
-use crate::{Config, Fatal};
 use member::Member;
 
 /// The reason why a repair cannot proceed.

@@ -4,14 +4,14 @@
 //! them is committed, so it can come from the store, or from any peer.
 
 use super::rewind;
-use crate::data_dir::Dirs;
-use crate::data_dir::history_file;
+use crate::config::Config;
 use crate::data_dir::log::{self, StoreState, Tail, only_member};
 use crate::data_dir::store::{self, OldStore};
+use crate::data_dir::{Dirs, history_file};
+use crate::error::Fatal;
 use crate::membership::decisions::Start;
 use crate::membership::initial_members::InitialMembers;
 use crate::membership::intent::{FirstStart, Intent};
-use crate::{Config, Fatal};
 use lineage::{Position, Progress, Record};
 use member::{Cluster, Member};
 use prost::Message as _;

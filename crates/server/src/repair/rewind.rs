@@ -1,7 +1,7 @@
 //! Makes a store that does not open usable again, with the entries that the log still has.
 
-use crate::Fatal;
 use crate::data_dir::Dirs;
+use crate::error::Fatal;
 use crate::queues::inputs::ApplyRequest;
 use crate::shared::Shared;
 

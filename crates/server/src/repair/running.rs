@@ -1,13 +1,15 @@
 //! The reactions of a running member to its findings. Most repairs are a part of the start, so it requests a restart.
 
 use super::journal;
+use crate::config::RepairMode;
 use crate::damage::finding::{Cause, Finding, Part, Wait};
+use crate::error::Fatal;
 use crate::membership::cluster_requests::confirm_quorum;
+use crate::server::Server;
 use crate::shared::Shared;
 use crate::shared::service::Service;
 use crate::tasks::history::delete_superseded_data;
 use crate::tasks::promotion::promote_itself;
-use crate::{Fatal, RepairMode, Server};
 use lineage::Exit;
 use std::path::Path;
 use std::sync::Arc;

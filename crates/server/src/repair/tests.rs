@@ -1,12 +1,11 @@
 //! A single member gets back everything that its files still have, and never starts silently with less.
 
-use crate::config::BootstrapConfig;
-use crate::damage::finding::Part;
-use crate::damage::finding::{Cause, Finding};
+use crate::config::{BootstrapConfig, Config};
+use crate::damage::finding::{Cause, Finding, Part};
 use crate::data_dir::history_file;
+use crate::error::Fatal;
 use crate::simulated::testing::SingleMember;
 use crate::simulated::{Change, Disk, Isolated, Launch, Member, Starting, Time};
-use crate::{Config, Fatal};
 use mvcc::{RangeQuery, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -214,7 +213,7 @@ fn reads_that_fail_for_a_while_change_nothing() {
 #[test]
 fn two_damaged_files_are_remembered_across_a_restart() {
     let fs = MemFs::new();
-    let (single, repairs) = (filled(&fs), crate::Repairs::default());
+    let (single, repairs) = (filled(&fs), crate::damage::repairs::Repairs::default());
     let shared = single.member.shared();
     for (name, offset) in [("a.seg", 1), ("b.seg", 2), ("a.seg", 3)] {
         shared.repairs.report(

@@ -1,7 +1,7 @@
 //! Proves that a request for data comes from a member.
 
-use crate::Server;
 use crate::peer_messages::Path;
+use crate::server::Server;
 use peer::PeerUrl;
 
 impl Server {

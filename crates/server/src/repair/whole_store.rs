@@ -4,14 +4,14 @@
 //! store is never ahead of the log, and a start after a crash repeats the repair.
 
 use super::own_files::OwnFiles;
+use crate::config::Config;
 use crate::damage::finding::Part;
-use crate::data_dir::Dirs;
 use crate::data_dir::log::StoreState;
-use crate::data_dir::remove_dir;
 use crate::data_dir::store::{self, OldStore};
+use crate::data_dir::{Dirs, remove_dir};
+use crate::error::Fatal;
 use crate::membership::neighbours::{ImageRefusal, ImageRequest};
 use crate::shared::Shared;
-use crate::{Config, Fatal};
 use std::io::{self, Read};
 use std::sync::Arc;
 

@@ -5,11 +5,13 @@
 //! process at the peer URL of a member, which may replace that member.
 
 use crate::data_dir::vacancies;
+use crate::error::Error;
 use crate::membership::decisions::shares_url;
 use crate::membership::join::was_active;
 use crate::queues::driver::Input;
+use crate::server::Server;
 use crate::shared::Shared;
-use crate::{AutomaticChange, Error, Server};
+use crate::shared::change_observer::AutomaticChange;
 use member::{Cluster, Member};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};

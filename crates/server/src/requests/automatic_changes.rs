@@ -1,7 +1,9 @@
 //! Membership changes that members make without a client (`--initial-cluster-state auto`). They do not pass through the
 //! client API, so this module reports them to the audit log.
 
-use crate::{AutomaticChange, Error, Server};
+use crate::error::Error;
+use crate::server::Server;
+use crate::shared::change_observer::AutomaticChange;
 
 impl Server {
     /// Sets the callback for the results of this member's automatic changes. Later calls have no effect.

@@ -30,7 +30,7 @@ pub(crate) async fn catch_up(shared: &Shared) {
 
 #[cfg(test)]
 mod tests {
-    use crate::Config;
+    use crate::config::Config;
     use crate::simulated::Stage;
     use crate::simulated::testing::SingleMember;
     use std::sync::atomic::Ordering;

@@ -7,9 +7,10 @@
 //!
 //! Source: etcd `server/etcdserver/v3_server.go`, `server/etcdserver/version/manager.go`.
 
+use crate::error::Error;
 use crate::requests::etcd_3_4::V3_5;
 use crate::requests::versions::all_can_step_down_from;
-use crate::{Error, Server};
+use crate::server::Server;
 use api::etcdserverpb::InternalRaftRequest;
 use api::membershippb::DowngradeInfoSetRequest;
 use member::Version;

@@ -22,10 +22,11 @@
 //! Source: the options `etcd_version_field` in etcd `api/etcdserverpb/raft_internal.proto` and `rpc.proto`;
 //! etcd 3.4 `etcdserver/apply_v2.go`.
 
+use crate::error::Error;
 use crate::peer_messages::is_decided;
 use crate::queues::driver::Input;
 use crate::requests::versions;
-use crate::{Error, Server};
+use crate::server::Server;
 use member::Version;
 use prost::Message;
 use std::time::Duration;

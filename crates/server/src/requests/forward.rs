@@ -8,9 +8,9 @@
 //! Source: etcd `server/etcdserver/v3_server.go` (`LeaseRenew`, `LeaseTimeToLive`, `waitLeader`),
 //! `cluster_util.go` (`promoteMemberHTTP`), `server/lease/leasehttp/http.go`.
 
-use crate::peer_messages::LeaseTimes;
-use crate::peer_messages::Path;
-use crate::{Error, Server};
+use crate::error::Error;
+use crate::peer_messages::{LeaseTimes, Path};
+use crate::server::Server;
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest};
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use member::Member;
@@ -285,7 +285,7 @@ mod tests {
         let not_ready = api::Error::LearnerNotReady;
         for (status, text, error) in [
             (404, "membership: ID not found", api::Error::MemberNotFound),
-            (412, crate::NOT_A_LEARNER, api::Error::MemberNotLearner),
+            (412, crate::requests::members::NOT_A_LEARNER, api::Error::MemberNotLearner),
             (412, not_ready.text(), not_ready),
         ] {
             *reply.lock().expect("the lock is not poisoned") = (status, format!("{text}\n"));

@@ -1,7 +1,7 @@
 //! Creates the header that each response of the client API contains: the cluster id, the member id,
 //! a revision, and the member's current raft term.
 
-use crate::Server;
+use crate::server::Server;
 use crate::shared::PublishedRaftState;
 use api::etcdserverpb::ResponseHeader;
 use std::sync::Arc;

@@ -10,12 +10,13 @@
 //! Source: etcd `server/etcdserver/server.go` (`AddMember` to `configure`), `util.go`.
 
 use crate::data_dir::vacancies;
+use crate::error::Error;
 use crate::membership::is_removal_of;
 use crate::queues::driver::{Input, LogPositions};
 use crate::requests::propose::{result_of, waiter};
+use crate::server::Server;
 use crate::shared::Shared;
 use crate::shared::waiters::{RequestKind, Waiter};
-use crate::{Error, Server};
 use bytes::Bytes;
 use member::{Cluster, Member};
 use raftpb::{ConfChange, ConfChangeType};
@@ -431,7 +432,7 @@ pub(crate) fn submit_conf_change(shared: &Shared, change: ConfChange, waiter: Wa
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Fatal;
+    use crate::error::Fatal;
     use crate::peer_api::mock::MockMember;
     use crate::sync::lock;
     use crate::test_clock::assert_takes;

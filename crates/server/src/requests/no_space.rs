@@ -4,8 +4,9 @@
 //! failed, or the member stops. The reason is that clients request the list of alarms after this error, and expect the
 //! alarm in it.
 
+use crate::error::Error;
+use crate::server::Server;
 use crate::shared::Shared;
-use crate::{Error, Server};
 use api::etcdserverpb::AlarmType;
 
 /// Returns true if a NOSPACE alarm is active for this member. Alarms of other members do not count.
@@ -59,8 +60,8 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::{RequestConfig, StoreConfig};
-    use crate::{Config, Server};
+    use crate::config::{Config, RequestConfig, StoreConfig};
+    use crate::server::Server;
     use std::time::Duration;
     use testkit::Logs;
     use tokio::sync::oneshot;

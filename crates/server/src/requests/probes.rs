@@ -1,10 +1,10 @@
 //! Measurements of a member's surroundings, for `quoratectl doctor`.
 
-use crate::Server;
 use crate::membership::cluster_requests::confirm_quorum;
 use crate::membership::decisions::{Start, shares_url};
 use crate::membership::join::request_members;
 use crate::peer_messages::join_all_small::join_all_small;
+use crate::server::Server;
 use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use member::{Cluster, Member};

@@ -9,13 +9,14 @@
 
 mod older_members;
 
+use crate::error::Error;
 use crate::queues::driver::Input;
 use crate::queues::inputs::Priority;
+use crate::server::Server;
 use crate::shared::Shared;
 use crate::shared::waiters::{
     CancelOnDrop, Cancellation, Outcome, RequestKind, RequestResult, Waiter,
 };
-use crate::{Error, Server};
 use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use apply::{Op, Reply};
 use bytes::Bytes;
@@ -224,8 +225,7 @@ pub(crate) async fn result_of(result: oneshot::Receiver<RequestResult>) -> Reque
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
-    use crate::config::RequestConfig;
+    use crate::config::{Config, RequestConfig};
     use crate::shared::apply_lag::{APPLY_DELAY_MAX, APPLY_LAG_MAX};
     use crate::simulated::testing::{SingleMember, put};
     use std::sync::atomic::Ordering;

@@ -2,8 +2,9 @@
 //!
 //! Source: etcd-io/raft `status.go: MarshalJSON`.
 
+use crate::error::Error;
 use crate::queues::driver::Input;
-use crate::{Error, Server};
+use crate::server::Server;
 use identity::format_id;
 use raft::Status;
 use std::fmt::Write as _;

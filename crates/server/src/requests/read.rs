@@ -1,10 +1,11 @@
 //! Linearizable reads, and serializable reads of this member's own data.
 
+use crate::error::Error;
 use crate::queues::driver::Input;
+use crate::server::Server;
 use crate::shared::Shared;
 use crate::shared::waiters::{Outcome, RequestKind, Waiter};
 use crate::sync::lock;
-use crate::{Error, Server};
 use apply::Reply;
 use mvcc::View;
 use std::sync::atomic::Ordering;
@@ -122,8 +123,7 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
-    use crate::config::RaftConfig;
+    use crate::config::{Config, RaftConfig};
     use crate::simulated::testing::SingleMember;
     use std::time::Duration;
     use tokio::time::{Instant, sleep};

@@ -1,6 +1,6 @@
 //! Tells the protocols whether this member can serve requests that need a leader (`stages/driver/service.rs`).
 
-use crate::Server;
+use crate::server::Server;
 use crate::shared::service::Service;
 use crate::sync::lock;
 use std::sync::atomic::Ordering;

@@ -1,10 +1,12 @@
 //! Methods of [`Server`] that return the state of the member, and those for alarms, compactions and defragmentations.
 
+use crate::config::Config;
+use crate::error::Error;
 use crate::membership::join::was_active;
 use crate::metrics::Metrics;
 use crate::queues::inputs::{ApplyRequest, Defragmentation};
 use crate::requests::catch_up::catch_up;
-use crate::{Config, Error, Server};
+use crate::server::Server;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, CompactionResponse,
@@ -330,13 +332,12 @@ impl Server {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Fatal;
     use crate::config::StoreConfig;
+    use crate::error::Fatal;
     use crate::queues::inputs::{Replacing, StoreRequest};
     use crate::simulated::testing::put;
     use crate::stages::channels::STORE_REQUESTS_MAX;
-    use crate::sync::bounded;
-    use crate::sync::lock;
+    use crate::sync::{bounded, lock};
     use crate::test_clock::assert_takes;
     use tokio::sync::watch;
 

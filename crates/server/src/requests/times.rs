@@ -1,9 +1,10 @@
 //! Lookups of the times of revisions. The peers supply the notes that this member has missed.
 
+use crate::error::Error;
 use crate::peer_messages::Path;
 use crate::peer_messages::join_all_small::join_all_small;
+use crate::server::Server;
 use crate::times::RESPONSE_BYTES_MAX;
-use crate::{Error, Server};
 use api::quoratepb::{TimesRequest, TimesResponse};
 use peer::internal::PeerRequest;
 use std::sync::Arc;

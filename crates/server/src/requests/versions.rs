@@ -2,9 +2,9 @@
 //!
 //! Source: etcd `server/etcdserver/cluster_util.go` (`getMembersVersions`).
 
-use crate::Server;
 use crate::peer_messages::join_all_small::join_all_small;
 use crate::peer_messages::{Path, Versions, is_decided};
+use crate::server::Server;
 use member::{Member, Version};
 use peer::internal::PeerRequest;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! [`WatchStream`]: a watch stream whose responses wait in a bounded queue until an async task reads them.
 
-use crate::Server;
 use crate::metrics::StreamEvents;
+use crate::server::Server;
 use crate::watches::{WatchHandle, WatchItem, WatchOutbox};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

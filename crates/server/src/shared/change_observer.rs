@@ -1,6 +1,6 @@
 //! The callback through which the audit log receives the changes of `automatic_changes.rs`.
 
-use crate::Error;
+use crate::error::Error;
 use member::Member;
 
 /// A membership change that no client has requested.

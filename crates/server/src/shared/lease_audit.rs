@@ -11,7 +11,8 @@
 //! There is only one record for each lease id. If an id is granted and revoked again before the first request has read
 //! the record, the second revocation overwrites it.
 
-use crate::{Error, RequestResult};
+use crate::error::Error;
+use crate::shared::waiters::RequestResult;
 use api::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use apply::{AppliedRequest, Op, Reply};
 use bytes::Bytes;
@@ -309,8 +310,7 @@ fn decode(data: &[u8]) -> LeaseEntry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
-    use crate::config::RequestConfig;
+    use crate::config::{Config, RequestConfig};
     use crate::leases::expiry::revoke_request;
     use crate::simulated::testing::{SingleMember, put};
     use api::etcdserverpb::{InternalRaftRequest, RequestHeader};

@@ -1,6 +1,6 @@
 //! [`LogFile`] lets other threads check that the log still has a name.
 
-use crate::Fatal;
+use crate::error::Fatal;
 use parking_lot::Mutex;
 use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -7,7 +7,7 @@
 //!
 //! Parameters named `now`, and deadlines, are times on the member's clock, as a `Duration` since the clock's start.
 
-use crate::Error;
+use crate::error::Error;
 use crate::metrics::{Metrics, StageTimes};
 use apply::{Op, Reply};
 use bytes::Bytes;

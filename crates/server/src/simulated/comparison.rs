@@ -1,8 +1,7 @@
 //! The comparison of the states of simulated members.
 
 use super::Member;
-use crate::corruption::digest;
-use crate::corruption::{Digest, Verdict};
+use crate::corruption::{Digest, Verdict, digest};
 
 impl Member {
     /// Returns the digest of the whole state after the entry `index`. Returns `None` if the member has damage, has not

@@ -1,9 +1,9 @@
 //! The guard of a simulated member, and its replies to members that start.
 
 use super::Member;
+use crate::error::{Error, Fatal};
 use crate::membership::decisions::KnownCluster;
 use crate::requests::admission::{self, Admission, Predecessor};
-use crate::{Error, Fatal};
 use hyper::{HeaderMap, StatusCode};
 use lineage::{Channel, Greeting, Work};
 

@@ -9,10 +9,11 @@
 use super::Member;
 use crate::queues::driver::Input;
 use crate::requests::members;
+use crate::shared::waiters::Waiter;
 use crate::stages::peers::Peers;
 use crate::sync::{Mutex, lock};
+use crate::tasks;
 use crate::tasks::own_removal;
-use crate::{Waiter, tasks};
 use apply::Image;
 use member::Cluster;
 use raft::SnapshotStatus;

@@ -4,13 +4,14 @@
 //! as in [`crate::Server`] (`assemble.rs`). This module is not part of the API, and changes with the stages.
 
 use crate::assemble::Parts;
-use crate::backup::continuous;
-use crate::backup::image;
+use crate::backup::{continuous, image};
 use crate::data_dir::install;
+use crate::error::{Error, Fatal};
 use crate::leases::expiry::expire_leases;
 use crate::queues::driver::Input;
 use crate::queues::inputs::{ApplyRequest, Defragmentation, SnapshotState, WalSnapshot};
 use crate::shared::Shared;
+use crate::shared::waiters::Waiter;
 use crate::stages::apply::ApplyStage;
 use crate::stages::driver_loop::Turn;
 use crate::stages::handlers::ApplyEventHandler;
@@ -19,7 +20,8 @@ use crate::stages::stage::Stage as _;
 use crate::stages::store::{OpenNext, StoreHandle, StoreStage};
 use crate::sync::{Mutex, MutexGuard, lock};
 use crate::users;
-use crate::{Credentials, Error, Fatal, Identity, Waiter, WatchHandle, WatchOutbox};
+use crate::users::{Credentials, Identity};
+use crate::watches::{WatchHandle, WatchOutbox};
 use api::etcdserverpb::InternalRaftRequest;
 use apply::{Image, StateMachine};
 use backend::Step;

@@ -1,8 +1,7 @@
 //! The rounds that repair damaged records (`repair/records.rs`). The caller delivers requests and responses.
 
 use super::Member;
-use crate::repair::records::Round;
-use crate::repair::records::messages;
+use crate::repair::records::{Round, messages};
 
 impl Member {
     /// Starts a round if records are reported as damaged. Call this at intervals: a later round reports the end of the

@@ -1,10 +1,11 @@
 //! The repairs of a simulated member that need a start, and its help for those of others.
 
 use super::{Member, Stage};
+use crate::damage::repairs::RepairStatus;
+use crate::error::Fatal;
 use crate::membership::neighbours::{ImageRefusal, ImageRequest};
 use crate::repair::whole_store;
 use crate::sync::lock;
-use crate::{Fatal, RepairStatus};
 
 impl Member {
     /// Returns the member's damage and repairs.

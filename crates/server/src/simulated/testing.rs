@@ -6,15 +6,17 @@
 use super::starts::open_intact;
 use super::{Disk, Member, Stage};
 use crate::assemble::{Parts, assemble};
+use crate::config::Config;
+use crate::error::Fatal;
 use crate::queues::inputs::StoreRequest;
 use crate::queues::wakeup::WakingSender;
-use crate::shared::Clock;
-use crate::shared::Process;
+use crate::server::Server;
+use crate::shared::waiters::RequestResult;
+use crate::shared::{Clock, Process};
 use crate::stages::peers::Peers;
 use crate::stages::stage::Stage as _;
 use crate::stages::store::StoreStage;
 use crate::sync::lock;
-use crate::{Config, Fatal, RequestResult, Server};
 use api::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, CompactionRequest,
     InternalRaftRequest, PutRequest,
@@ -108,8 +110,9 @@ impl SingleMember {
     /// Sends a request, and runs no stage.
     pub(crate) fn submit(&self, request: InternalRaftRequest) -> Receiver<RequestResult> {
         let (sender, result) = sync_channel(1);
-        let waiter =
-            move |outcome: crate::Outcome| sender.send(outcome.answer).expect("the test waits");
+        let waiter = move |outcome: crate::shared::waiters::Outcome| {
+            sender.send(outcome.answer).expect("the test waits")
+        };
         self.member.submit(request, Box::new(waiter));
         result
     }

@@ -61,9 +61,10 @@ use self::read_index::ReadIndex;
 use self::removal_sync::RemovalSync;
 use self::service::Service;
 use self::waiting_request::{Transfer, WaitingRequest};
+use crate::config::Config;
+use crate::error::Error;
 use crate::log_storage::{self, LogStorage};
 use crate::stages::log_retention::LogRetention;
-use crate::{Config, Error};
 use apply::Reply;
 use bytes::Bytes;
 use raft::{LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, RawNode, StateType};
@@ -184,7 +185,7 @@ impl Driver {
     }
 
     /// Returns the error if an entry that is not applied cannot be read back.
-    pub(crate) fn check_storage(&self) -> Result<(), crate::Fatal> {
+    pub(crate) fn check_storage(&self) -> Result<(), crate::error::Fatal> {
         self.raw.storage().check_readable_after(self.applied)
     }
 

@@ -5,7 +5,7 @@
 //! The driver is the stage that runs raft. It works in *turns*: it processes a batch of inputs, and passes the
 //! resulting work to the log stage (`appends`) and to the apply stage (`applies`).
 
-use crate::Fatal;
+use crate::error::Fatal;
 use crate::queues::driver::{Input, Outbox, RaftState};
 use crate::stages::busy_poll::BusyPoll;
 use crate::stages::channels::DriverChannels;

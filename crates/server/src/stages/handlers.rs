@@ -2,15 +2,15 @@
 //! pass messages to the peers, results to the clients, and changes to the watches.
 
 use crate::guard::gate::Gate;
-use crate::queues::driver::Condition;
-use crate::queues::driver::{Input, Outbox, RaftState};
+use crate::queues::driver::{Condition, Input, Outbox, RaftState};
 use crate::shared::Shared;
+use crate::shared::waiters::RequestResult;
 use crate::stages::apply::EventHandler;
 use crate::stages::driver::Driver;
 use crate::stages::driver_loop::OutputHandler;
 use crate::stages::peers::Peers;
 use crate::sync::lock;
-use crate::{RequestResult, watches};
+use crate::watches;
 use go::format_duration;
 use mvcc::Changes;
 use rustc_hash::FxHashMap;

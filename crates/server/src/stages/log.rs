@@ -1,6 +1,9 @@
 //! The log stage: writes entries and snapshots to the log, and reports to the driver which appends are durable. It has
 //! its own thread ([`run`]), but if the member has no peers, the driver's thread runs it.
 
+use crate::damage::finding::Part as DamagedPart;
+use crate::damage::repairs::Repairs;
+use crate::error::Fatal;
 use crate::metrics::Metrics;
 use crate::queues::driver::Input;
 use crate::queues::inputs::{Results, WalSnapshot};
@@ -11,7 +14,6 @@ use crate::stages::group_commit::GroupCommitDelay;
 use crate::stages::snapshot::save_snap;
 use crate::stages::stage::Stage;
 use crate::sync::{Mutex, Parker, Receiver, lock};
-use crate::{DamagedPart, Fatal, Repairs};
 use crossbeam_channel::TryRecvError;
 use raftpb::{HardState, Message, Snapshot};
 use std::sync::Arc;

@@ -4,9 +4,9 @@
 //! Order of durable steps: the store is synced up to the snapshot's index; the `.snap` file is written; the WAL records
 //! the snapshot. Then segments of the WAL, entries in memory and older files can be removed.
 
-use crate::Fatal;
 use crate::backup::continuous;
 use crate::data_dir::{log_failed_cleanup, received_stores, store};
+use crate::error::Fatal;
 use crate::metrics::Metrics;
 use crate::peer_messages::is_decided;
 use crate::queues::driver::Input;
@@ -263,10 +263,10 @@ async fn run_blocking<T: Send + 'static>(
 mod tests {
     use super::*;
     use crate::assemble::Parts;
-    use crate::config::RaftConfig;
+    use crate::config::{Config, RaftConfig};
+    use crate::server::Server;
     use crate::simulated::testing::{NoPeers, SingleMember, parts, put};
     use crate::stages::channels::{APPLY_REQUESTS_MAX, STORE_REQUESTS_MAX};
-    use crate::{Config, Server};
     use testkit::Logs;
     use tracing::Level;
     use vfs::{Fs as _, MemFs};

@@ -1,7 +1,7 @@
 //! The common interface of the log stage, which writes entries to disk, and the apply stage, which applies committed
 //! entries. Both receive their work from the driver, which runs raft.
 
-use crate::Fatal;
+use crate::error::Fatal;
 use raftpb::Message;
 
 /// A stage that normally runs on a thread of its own. If waking that thread would cost more than the work, the driver's

@@ -7,8 +7,7 @@
 //! A record is *writable* once its entry is applied and is durable in the log. The flusher writes records in batches: a
 //! writable record is *due* when its batch is old or large enough. A *segment* is a file of the store.
 
-use crate::Fatal;
-use crate::error::DiskTooFull;
+use crate::error::{DiskTooFull, Fatal};
 use crate::queues::inputs::{ApplyRequest, Defragmentation, Replacing, StoreRequest};
 use crate::queues::wakeup::{WakingSender, receive_unless};
 use crate::shared::Shared;
@@ -325,12 +324,13 @@ pub(crate) fn run(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Config;
     use crate::queues::inputs::ApplyRequest;
+    use crate::server::Server;
     use crate::simulated::Stage;
     use crate::simulated::testing::{SingleMember, put};
     use crate::stages::channels::STORE_REQUESTS_MAX;
     use crate::sync::lock;
-    use crate::{Config, Server};
     use mvcc::{KeyRange, Read as _};
     use tokio::sync::oneshot;
     use vfs::{Fs as _, MemFs};

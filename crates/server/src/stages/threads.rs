@@ -5,10 +5,10 @@
 //! any of these channels wakes it. The `*_nudges` channels carry no data. A *nudge* only signals background work: the
 //! log can prepare its next file, the apply stage can continue a compaction, or the store has new records to write.
 
-use crate::Fatal;
 use crate::background::thread;
 use crate::damage::records::forbid_waits_on_this_thread;
 use crate::data_dir::clean_stop::CleanStop;
+use crate::error::Fatal;
 use crate::queues::inputs::StoreRequest;
 use crate::queues::wakeup::WakingSender;
 use crate::shared::Shared;
@@ -159,7 +159,7 @@ mod interleavings;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
+    use crate::config::Config;
     use crate::simulated::testing::SingleMember;
 
     #[test]

@@ -3,9 +3,9 @@
 //!
 //! Source: etcd `server/etcdserver/version/monitor.go`, `server.go` (`monitorClusterVersions`, `monitorDowngrade`).
 
-use crate::Server;
 use crate::requests::etcd_3_4;
 use crate::requests::versions::{all_can_step_down_from, members_versions};
+use crate::server::Server;
 use api::etcdserverpb::InternalRaftRequest;
 use api::membershippb::ClusterVersionSetRequest;
 use member::Version;
@@ -116,9 +116,10 @@ async fn set_version(server: &Server, version: Version, has_etcd_3_4: bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Config;
+    use crate::error::Error;
     use crate::peer_api::mock::MockMember;
     use crate::simulated::testing::SingleMember;
-    use crate::{Config, Error};
     use api::membershippb::DowngradeInfoSetRequest;
     use apply::Op;
     use std::sync::Arc;

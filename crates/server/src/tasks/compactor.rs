@@ -6,7 +6,7 @@
 //!
 //! Source: etcd `server/etcdserver/api/v3compactor`.
 
-use crate::AutoCompaction;
+use crate::config::AutoCompaction;
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
 //! The background tasks of the guard: they exchange greetings, save the record, and delete superseded data.
 
+use crate::error::Fatal;
 use crate::membership::decisions::Start;
 use crate::peer_messages::Path;
-use crate::{Fatal, Server};
+use crate::server::Server;
 use lineage::Work;
 use net::boxed;
 use peer::internal::PeerRequest;

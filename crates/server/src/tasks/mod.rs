@@ -16,11 +16,12 @@ mod timeouts;
 
 pub(crate) use timeouts::expire_waiters;
 
-use crate::config::AutoCompaction;
+use crate::config::{AutoCompaction, Config};
+use crate::error::Error;
 use crate::queues::driver::Input;
+use crate::server::Server;
 use crate::spawner::Spawner;
 use crate::tasks::compactor::Compactor;
-use crate::{Config, Error, Server};
 use api::etcdserverpb::CompactionRequest;
 use go::format_duration;
 use member::Cluster;

@@ -10,11 +10,13 @@
 //! - stored URLs stay as they are if this member or a connected one reaches this member at one of them;
 //! - a `member update` is not undone while the member runs.
 
+use crate::config::Config;
 use crate::membership::peer_urls::{PeerUrlMatcher, is_same_text};
 use crate::peer_messages::Path;
 use crate::peer_messages::join_all_small::join_all_small;
 use crate::peers::network::parse_urls;
-use crate::{AutomaticChange, Config, Server};
+use crate::server::Server;
+use crate::shared::change_observer::AutomaticChange;
 use member::{Member, Version};
 use peer::internal::PeerRequest;
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! The tasks for a cluster with members of etcd 3.5 or earlier.
 
-use crate::Server;
 use crate::requests::versions::members_versions_within;
+use crate::server::Server;
 use crate::spawner::Spawner;
 use crate::v2_keys::V3_6;
 use member::Version;

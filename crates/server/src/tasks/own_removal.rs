@@ -11,7 +11,7 @@
 //! A client that has requested the removal from this member also waits for the confirmation, because it may switch off
 //! the machine after the response.
 
-use crate::Server;
+use crate::server::Server;
 use crate::shared::Shared;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -50,7 +50,7 @@ const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
+    use crate::config::Config;
     use crate::requests::propose::waiter;
     use crate::simulated::Change;
     use crate::simulated::testing::SingleMember;

@@ -1,6 +1,8 @@
 //! With `--initial-cluster-state auto`, a member that has joined as a learner requests its own promotion to a voter.
 
-use crate::{AutomaticChange, Error, Server};
+use crate::error::Error;
+use crate::server::Server;
+use crate::shared::change_observer::AutomaticChange;
 use std::time::Duration;
 use tokio::time::sleep;
 

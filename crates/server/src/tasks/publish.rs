@@ -1,10 +1,11 @@
 //! The task that publishes the name and client URLs of a member through the log. The member serves clients only
 //! after that.
 
+use crate::error::Error;
 use crate::requests::etcd_3_4;
+use crate::server::Server;
 use crate::shared::Shared;
 use crate::users::RootPassword;
-use crate::{Error, Server};
 use api::etcdserverpb::InternalRaftRequest;
 use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use go::format_duration;
@@ -170,8 +171,7 @@ async fn publish_again(server: &Server) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
-    use crate::config::RequestConfig;
+    use crate::config::{Config, RequestConfig};
     use crate::peer_api::mock::MockMember;
     use crate::simulated::testing::SingleMember;
     use api::membershippb::ClusterVersionSetRequest;

@@ -3,10 +3,10 @@
 //! Invariant: an alarm that an operator has activated stays. So a member notes each alarm that it raises in the file
 //! `member/no-space`, with the free bytes at that time as a decimal number.
 
-use crate::Server;
 use crate::data_dir::replace_file;
 use crate::queues::inputs::{ApplyRequest, Defragmentation};
 use crate::requests::no_space::is_active;
+use crate::server::Server;
 use crate::shared::Shared;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmType, CompactionRequest};

@@ -1,6 +1,6 @@
 //! The task that ends requests which have timed out.
 
-use crate::Server;
+use crate::server::Server;
 use go::format_duration;
 use std::time::Duration;
 

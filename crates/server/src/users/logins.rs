@@ -7,8 +7,9 @@
 use crate::credentials::auth_token::AuthToken;
 use crate::credentials::passwords::IDLE_PROCESSOR_TIMEOUT;
 use crate::credentials::tokens;
+use crate::error::Error;
+use crate::server::Server;
 use crate::shared::service::Service;
-use crate::{Error, Server};
 use api::etcdserverpb::{InternalAuthenticateRequest, InternalRaftRequest};
 use auth::AuthStore;
 use std::sync::Arc;
@@ -141,10 +142,10 @@ impl Server {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::AuthConfig;
+    use crate::config::{AuthConfig, Config};
     use crate::simulated::testing::{enable_auth, hashed};
     use crate::test_clock::assert_waits;
-    use crate::{Config, Credentials};
+    use crate::users::Credentials;
     use api::etcdserverpb::{AuthUserChangePasswordRequest, RequestHeader};
     use futures_util::FutureExt as _;
 

@@ -7,11 +7,12 @@
 mod logins;
 mod root_password;
 
-use crate::AuthToken;
+use crate::credentials::auth_token::AuthToken;
 use crate::credentials::tokens::with_index_offset;
+use crate::error::Error;
 use crate::queues::inputs::ApplyRequest;
+use crate::server::Server;
 use crate::shared::Shared;
-use crate::{Error, Server};
 use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use auth::{AuthInfo, AuthStore};
 use bytes::Bytes;
@@ -252,8 +253,7 @@ fn login_index(token: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
-    use crate::config::AuthConfig;
+    use crate::config::{AuthConfig, Config};
     use crate::simulated::testing::{SingleMember, enable_auth};
     use api::authpb::permission::Type;
     use api::authpb::{Permission, UserAddOptions};

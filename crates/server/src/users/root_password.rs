@@ -3,7 +3,8 @@
 //! The member proposes the same requests as an operator, so members of etcd apply them too. Several members can do this
 //! at once: the requests have no user, so they fail once any member has enabled authentication.
 
-use crate::{Error, Fatal, Server};
+use crate::error::{Error, Fatal};
+use crate::server::Server;
 use api::Error::{RoleAlreadyExist, UserAlreadyExist};
 use api::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,

@@ -4,8 +4,8 @@
 //! cost the quorum. So the gate reads the leader's messages before raft does, and refuses only before that point.
 
 use super::{V2Keys, check_unused};
-use crate::Fatal;
 use crate::config::MigrationConfig;
+use crate::error::Fatal;
 use member::V2Store;
 use parking_lot::Mutex;
 use raftpb::{Entry, Message, MessageType};

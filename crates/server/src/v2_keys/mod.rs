@@ -9,9 +9,9 @@ mod tests;
 
 pub(crate) use join_gate::JoinGate;
 
-use crate::Fatal;
 use crate::config::MigrationConfig;
 use crate::data_dir::{Dirs, replace_file};
+use crate::error::Fatal;
 use member::{V2Store, Version};
 use parking_lot::Mutex;
 use prost::Message as _;

@@ -59,7 +59,7 @@ fn a_leader_that_waits_for_an_acknowledgement_gets_it() {
 #[test]
 fn saved_keys_survive_a_restart_and_a_snapshot_without_them() {
     let home = tempfile::tempdir().unwrap();
-    let config = crate::Config { data_dir: home.path().to_owned(), ..<_>::default() };
+    let config = crate::config::Config { data_dir: home.path().to_owned(), ..<_>::default() };
     let dirs = Dirs::new(&config, &<_>::default());
     dirs.fs.create_dir_all(&dirs.member).unwrap();
     let keys = V2Keys::load(&dirs);
@@ -79,7 +79,7 @@ fn saved_keys_survive_a_restart_and_a_snapshot_without_them() {
 #[test]
 fn the_next_flush_repeats_a_failed_save() {
     let home = tempfile::tempdir().unwrap();
-    let config = crate::Config { data_dir: home.path().to_owned(), ..<_>::default() };
+    let config = crate::config::Config { data_dir: home.path().to_owned(), ..<_>::default() };
     let dirs = Dirs::new(&config, &<_>::default());
     let keys = V2Keys::load(&dirs);
     log(true, &[(5, "PUT")]).iter().for_each(|entry| keys.apply(entry));

@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_client_that_reads_late_receives_its_responses_without_another_input() {
-        let mut single = SingleMember::start(crate::Config::default());
+        let mut single = SingleMember::start(crate::config::Config::default());
         single.put("key", "value");
         // The put has revision 2. With start revision 0, only the response `Created` waits for the client. With start
         // revision 2, one past event waits too. The thread must retry both by itself.
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn a_stream_ends_when_its_handle_is_dropped() {
-        let single = SingleMember::start(crate::Config::default());
+        let single = SingleMember::start(crate::config::Config::default());
         let (watches, _changes, mut stage) = stage(single.member.shared(), 1, 0);
         let (responses, received) = bounded(9);
         let (is_reading, failed_sends) = (Arc::new(AtomicBool::new(true)), Arc::default());
@@ -266,7 +266,7 @@ mod tests {
     #[test]
     fn one_call_of_process_inputs_drains_a_full_input_queue() {
         let _limit = WATCH_INPUTS_MAX.set(3);
-        let single = SingleMember::start(crate::Config::default());
+        let single = SingleMember::start(crate::config::Config::default());
         let (watches, _changes, mut stage) = stage(single.member.shared(), 1, 0);
         let try_send_input = || watches.inputs.try_send(Input::PeriodicProgress { id: 1 }).is_ok();
         assert_eq!([(); 4].map(|()| try_send_input()), [true, true, true, false]);

@@ -6,13 +6,15 @@
 
 use super::search::own_findings;
 use crate::boot::without_log;
+use crate::config::Config;
+use crate::damage::repairs::Repairs;
 use crate::data_dir::Dirs;
+use crate::error::Fatal;
 use crate::membership::callers::Callers;
 use crate::membership::decisions::Findings;
 use crate::membership::intent::FirstStart;
 use crate::peer_messages::Path;
 use crate::repair::journal;
-use crate::{Config, Fatal, Repairs};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;

@@ -6,8 +6,8 @@
 //!
 //! The first line has the cluster's id, and each further line a peer URL of one of its members.
 
-use crate::Fatal;
 use crate::data_dir::{Dirs, replace_file};
+use crate::error::Fatal;
 use crate::membership::callers::Caller;
 
 /// Returns the saved cluster. A damaged file yields one that never replies, so it still prevents a new cluster.

@@ -2,13 +2,14 @@
 //! `decisions.rs` evaluate them.
 
 use super::joining_file;
+use crate::config::Config;
 use crate::data_dir::{Dirs, Layout, history_file, removed_data};
+use crate::error::Fatal;
 use crate::membership::callers::Caller;
 use crate::membership::decisions::{Decision, Findings, Reply, Start};
 use crate::membership::initial_members::InitialMembers;
 use crate::membership::join::JoinedCluster;
 use crate::membership::neighbours::{Neighbours, Refusal};
-use crate::{Config, Fatal};
 
 /// The reason why a member without data has to wait.
 #[derive(Debug, Clone, PartialEq, Eq)]

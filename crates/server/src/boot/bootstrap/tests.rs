@@ -6,11 +6,11 @@
 //! snapshot yet, so its log still has all entries.
 
 use crate::boot::etcd_directory::{database_with_data, find_newer};
-use crate::config::{BootstrapConfig, RaftConfig};
+use crate::config::{BootstrapConfig, Config, RaftConfig};
 use crate::data_dir::Dirs;
+use crate::error::Fatal;
 use crate::simulated::testing::SingleMember;
 use crate::simulated::{Disk, JoinResponse, Member, Stage};
-use crate::{Config, Fatal};
 use api::etcdserverpb::{InternalRaftRequest, PutRequest};
 use go::error_text;
 use mvcc::{RangeQuery, Read as _};

@@ -4,8 +4,8 @@
 //! counts as not imported, because the operator is advised to remove an imported one.
 
 use super::EtcdDatabase;
-use crate::Fatal;
 use crate::data_dir::Dirs;
+use crate::error::Fatal;
 use apply::StateMachine;
 use backend::{Bucket, Revision, RevisionKey};
 use bolt::Source as _;

@@ -1,8 +1,8 @@
 //! [`Survey`]: the checks before the first import, for a start and for `quorate check`. They take no lock.
 
 use super::{EtcdDatabase, find_newer};
-use crate::Fatal;
 use crate::data_dir::{Dirs, log};
+use crate::error::Fatal;
 use apply::ImageError;
 use backend::Opened;
 use member::V2Store;

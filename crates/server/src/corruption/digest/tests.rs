@@ -1,8 +1,7 @@
 //! Tests of digests and verdicts.
 
 use super::*;
-use crate::Config;
-use crate::config::RaftConfig;
+use crate::config::{Config, RaftConfig};
 use crate::damage::finding::{Cause, Finding};
 use crate::simulated::testing::{SingleMember, enable_auth, put};
 use api::etcdserverpb::{

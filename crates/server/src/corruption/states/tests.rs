@@ -1,12 +1,12 @@
 //! Tests of `states.rs`.
 
 use super::*;
-use crate::config::BootstrapConfig;
+use crate::config::{BootstrapConfig, Config};
+use crate::peer_api::PeerPaths;
 use crate::peer_api::mock::MockMember;
 use crate::peer_messages::HashKvResponse;
 use crate::peers::network::serve_peers;
 use crate::simulated::testing::put;
-use crate::{Config, PeerPaths};
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use mvcc::KeyHash;

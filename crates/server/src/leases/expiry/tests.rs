@@ -1,8 +1,7 @@
 //! Tests of the task that revokes expired leases.
 
 use super::*;
-use crate::Config;
-use crate::config::RequestConfig;
+use crate::config::{Config, RequestConfig};
 use crate::queues::driver::Input;
 use crate::queues::inputs::Priority;
 use crate::simulated::Stage;

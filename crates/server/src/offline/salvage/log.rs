@@ -1,6 +1,6 @@
 //! [`Log`]: the intact entries in a log and its `.broken` files, and the keys that their requests use.
 
-use crate::Fatal;
+use crate::error::Fatal;
 use crate::offline::ProgressCallback;
 use crate::offline::directory::Meter;
 use crate::offline::restore::FIRST_TERM;

@@ -6,7 +6,7 @@
 use super::log::Log;
 use super::replay::{Replayed, Trust, replay};
 use super::state::State;
-use crate::Fatal;
+use crate::error::Fatal;
 use crate::offline::{Progress, ProgressCallback};
 use backend::salvage::{Files, Piece, Version};
 use backend::{Bucket, Revision};

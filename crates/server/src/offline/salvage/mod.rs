@@ -15,9 +15,9 @@ mod state;
 
 use super::ProgressCallback;
 use super::directory::check_new;
-use crate::Fatal;
 use crate::data_dir::layout::{IMPORTED, Layout};
 use crate::data_dir::received_stores::index_in;
+use crate::error::Fatal;
 use crate::offline::restore::FIRST_TERM;
 use backend::salvage::Files;
 use bytes::Bytes;

@@ -3,11 +3,11 @@
 
 use super::log::{Access, Keys, request_of};
 use super::state::{SmallBuckets, State, in_revision_order};
-use crate::config::{RaftConfig, StoreConfig};
+use crate::config::{Config, RaftConfig, StoreConfig};
 use crate::data_dir::store::restore;
+use crate::error::Fatal;
 use crate::offline::ProgressCallback;
 use crate::offline::directory::Meter;
-use crate::{Config, Fatal};
 use apply::StateMachine;
 use backend::Revision;
 use backend::salvage::Version;

@@ -1,8 +1,8 @@
 //! [`State`]: the newest version of each key, the small buckets, and the doubts about both.
 
 use super::KeyLoss;
-use crate::Fatal;
 use crate::data_dir::install::open_database;
+use crate::error::Fatal;
 use crate::offline::stopped::StoppedMember;
 use backend::salvage::Version;
 use backend::{Bucket, Revision, RevisionKey};

@@ -1,8 +1,7 @@
 //! Damages the files of a member with a random history, and compares the salvaged member with the original one.
 
 use super::*;
-use crate::Config;
-use crate::config::{BootstrapConfig, RaftConfig};
+use crate::config::{BootstrapConfig, Config, RaftConfig};
 use crate::simulated::testing::{SingleMember, enable_auth, put};
 use crate::simulated::{Disk, Stage};
 use api::etcdserverpb::compare::{CompareTarget, TargetUnion};

@@ -1,16 +1,14 @@
 //! Tests of `responses.rs`.
 
 use super::*;
-use crate::Config;
-use crate::config::RaftConfig;
-use crate::leases::batches::ForwardedBatch;
+use crate::config::{Config, RaftConfig};
+use crate::leases::batches::{ForwardedBatch, RenewBatchResponse};
 use crate::peer_api::leader::LEADER_REQUEST_BYTES_MAX;
-use crate::peer_api::mock::MockMember;
-use crate::peer_api::mock::{padded_json, padded_message};
+use crate::peer_api::mock::{MockMember, padded_json, padded_message};
+use crate::peer_messages::RENEWALS_PATH;
 use crate::peer_messages::request_body::PEER_BODY_TIMEOUT;
 use crate::simulated::testing::put;
 use crate::test_clock::assert_takes;
-use crate::{RENEWALS_PATH, RenewBatchResponse};
 use api::etcdserverpb::{
     InternalRaftRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseTimeToLiveRequest,
@@ -109,7 +107,7 @@ async fn invalid_requests_of_other_members_are_rejected_as_by_etcd() {
         ("GET /members/promote/9", "", b"", 405, bad_method),
         ("POST /members/promote/x", "", b"", 404, "member x not found in cluster"),
         ("POST /members/promote/9", "", b"", 404, "membership: ID not found"),
-        (&promote_itself, "", b"", 412, crate::NOT_A_LEARNER),
+        (&promote_itself, "", b"", 412, crate::requests::members::NOT_A_LEARNER),
     ];
     for (request, cluster_id, body, status, text) in cases {
         let response = send(&address, request, cluster_id, body).await;

@@ -4,8 +4,8 @@
 //! candidate, which the remains of the record must confirm.
 
 use super::Round;
-use crate::Repairs;
 use crate::damage::finding::Wait;
+use crate::damage::repairs::Repairs;
 use crate::data_dir::Dirs;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{InternalRaftRequest, PutRequest, TxnRequest};

@@ -2,9 +2,9 @@
 
 use super::Round;
 use super::messages::{BATCH_BYTES, RecordsRequest};
-use crate::Server;
 use crate::peer_messages::{Path, request_body};
 use crate::repair::records::messages;
+use crate::server::Server;
 use crate::shared::Shared;
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};

@@ -1,11 +1,13 @@
 //! Damages the store of a single member. A second member with the same writes acts as its peer.
 
 use super::*;
+use crate::config::{Config, RepairMode};
 use crate::damage::finding::Finding;
+use crate::error::Fatal;
 use crate::repair::rewind::make_openable;
 use crate::simulated::Stage;
 use crate::simulated::testing::{SingleMember, put};
-use crate::{Config, Fatal, RepairMode, WatchItem, WatchOptions, WatchOutbox};
+use crate::watches::{WatchItem, WatchOptions, WatchOutbox};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{
     DeleteRangeRequest, InternalRaftRequest, PutRequest, RequestOp, TxnRequest,

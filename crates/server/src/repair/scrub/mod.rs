@@ -5,9 +5,10 @@
 
 mod target;
 
+use crate::background;
 use crate::damage::finding::Part;
+use crate::error::Fatal;
 use crate::shared::Shared;
-use crate::{Fatal, background};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -4,9 +4,10 @@
 //! only bytes that were written before it, and a failed check counts only if the member still uses the file afterwards.
 
 use super::Pace;
+use crate::config::RepairMode;
 use crate::damage::finding::{Cause, Finding, Part};
+use crate::error::Fatal;
 use crate::shared::Shared;
-use crate::{Fatal, RepairMode};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;

@@ -1,8 +1,7 @@
 //! Tests of the scrubber on a member with small files in memory.
 
 use super::*;
-use crate::Config;
-use crate::config::RaftConfig;
+use crate::config::{Config, RaftConfig};
 use crate::damage::finding::{Cause, Finding};
 use crate::simulated::testing::SingleMember;
 use crate::simulated::{Disk, Stage};

@@ -19,9 +19,9 @@
 //! Source: etcd 3.5 `server/etcdserver/apply.go: removeNeedlessRangeReqs`, `apply_auth.go`,
 //! `server/auth/store.go: RoleGrantPermission`.
 
-use crate::shared::waiters::Cancellation;
-use crate::shared::waiters::{Outcome, Waiter};
-use crate::{Error, Server};
+use crate::error::Error;
+use crate::server::Server;
+use crate::shared::waiters::{Cancellation, Outcome, Waiter};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{
     DeleteRangeRequest, InternalRaftRequest, RangeRequest, RequestHeader, RequestOp, TxnRequest,

@@ -4,7 +4,7 @@
 //! The failpoints have etcd's names, so that etcd's tests can enable them.
 
 use super::{ApplyStage, EventHandler};
-use crate::Fatal;
+use crate::error::Fatal;
 use crate::queues::inputs::Defragmentation;
 use crate::shared::Shared;
 use backend::THOROUGH_PERCENT;

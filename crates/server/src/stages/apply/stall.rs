@@ -5,8 +5,9 @@
 
 use super::{ApplyStage, EventHandler};
 use crate::damage::records::Progress;
+use crate::error::{Error, Fatal};
 use crate::queues::driver::Applied;
-use crate::{Error, Fatal, RequestResult};
+use crate::shared::waiters::RequestResult;
 use raftpb::Message;
 use std::time::Duration;
 

@@ -5,8 +5,7 @@
 
 use super::compaction::{COMPACTION_STEPS_MAX, UNUSED_BYTES_MIN};
 use super::*;
-use crate::Config;
-use crate::config::StoreConfig;
+use crate::config::{Config, StoreConfig};
 use crate::simulated::testing::{SingleMember, enable_auth, put};
 use crate::simulated::{Change, Stage};
 use crate::stages::channels::APPLY_REQUESTS_MAX;

@@ -12,7 +12,7 @@
 
 use super::removal_sync::decode_change;
 use super::{Driver, WaitingRequest};
-use crate::Error;
+use crate::error::Error;
 use crate::queues::driver::Outbox;
 use bytes::Bytes;
 use raft::StateType;

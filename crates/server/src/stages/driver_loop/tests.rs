@@ -1,8 +1,8 @@
 //! Tests of `driver_loop.rs`.
 
 use super::*;
-use crate::Config;
 use crate::assemble::Parts;
+use crate::config::Config;
 use crate::log_storage::LogStorage;
 use crate::simulated::Stage as SimulatedStage;
 use crate::simulated::testing::{NoPeers, SingleMember, parts, put};

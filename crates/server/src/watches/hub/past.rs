@@ -156,7 +156,7 @@ fn deletion(key: &Bytes, mod_revision: i64) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
+    use crate::config::Config;
     use crate::simulated::testing::{SingleMember, put};
     use api::etcdserverpb::{InternalRaftRequest, RequestOp, TxnRequest, request_op};
     use std::time::Duration;

@@ -9,10 +9,9 @@ mod watchers;
 
 use super::past::{WATCH_CATCH_UP_BYTES, WATCH_CATCH_UP_CHANGES};
 use super::*;
-use crate::WatchStage;
 use crate::simulated::testing::SingleMember;
 use crate::sync::Parker;
-use crate::watches::{ChangesSender, HubStage, inbox};
+use crate::watches::{ChangesSender, HubStage, WatchStage, inbox};
 use backend::{Opened, Store};
 use mvcc::{KeyRange, Mvcc};
 use std::sync::Mutex;

@@ -14,7 +14,7 @@ use self::ranking::{Advantage, Candidate};
 use self::table::{Obstacle, Reason, TABLE};
 use super::hints::{LeaderHint, PauseHint, Standing};
 use super::peer_activity::PeerActivity;
-use crate::Config;
+use crate::config::Config;
 use crate::queues::driver::{Node, RaftState};
 use raft::tracker::ProgressState;
 use raftpb::{Message, MessageType};

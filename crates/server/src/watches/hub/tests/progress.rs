@@ -1,7 +1,7 @@
 //! Progress notifications after revision reads, and their repetitions.
 
 use super::*;
-use crate::RevisionReads;
+use crate::watches::RevisionReads;
 use crate::watches::hub::progress::REPETITIONS;
 use api::etcdserverpb::RangeRequest;
 
