@@ -80,7 +80,10 @@ impl Default for Config {
             wal_dir: None,
             advertise_peer_urls: vec![DEFAULT_PEER_URL.to_owned()],
             advertise_client_urls: vec!["http://localhost:2379".to_owned()],
-            listen_urls: Vec::new(),
+            listen_urls: vec![
+                "http://localhost:2380".to_owned(),
+                "http://localhost:2379".to_owned(),
+            ],
             repair: RepairMode::All,
             backup: None,
             bootstrap: BootstrapConfig::default(),

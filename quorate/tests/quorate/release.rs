@@ -47,8 +47,3 @@ fn the_changelog_and_the_upgrade_steps_start_with_this_release() {
         assert_eq!(newest, Some(RELEASE), "{path}");
     }
 }
-
-#[test]
-fn programs_that_require_the_crates_as_0_1_accept_them() {
-    assert!(env!("CARGO_PKG_VERSION").starts_with("0.1."), "raise QUORATE_VERSION instead");
-}

@@ -144,7 +144,7 @@ async fn a_member_without_a_leader_prevents_a_new_cluster() {
     );
     let without_leader = MockMember::start(move |path, _| match path {
         "/members" => (200, members.clone().into_bytes()),
-        "/quorate/join" => (421, b"\n".to_vec()),
+        "/quorate/join?ticket=7" => (421, b"\n".to_vec()),
         _ => (404, Vec::new()),
     });
     let urls = format!("b={},c={}", without_leader.url, mock_without_data(7).url);
@@ -184,7 +184,7 @@ async fn the_details_of_a_failed_admission_contain_its_reason() {
         let other = MockMember::start(move |path, _| match path {
             "/members" => (200, members.clone().into_bytes()),
             "/version" => (200, version.as_bytes().to_vec()),
-            "/quorate/join" => (status, reply.clone().into_bytes()),
+            "/quorate/join?ticket=7" => (status, reply.clone().into_bytes()),
             _ => (404, Vec::new()),
         });
         let details = failure_details(&format!("b={}", other.url)).await;

@@ -97,6 +97,10 @@ pub const DIFFERENT: &[(&str, &str)] = &[
     ("ETCDCTL_WRITE_OUT=json get a -w json", "etcdctl reports the reason only in its log"),
     ("get a --debug", "the output is the log of Go's gRPC library"),
     ("options x", "etcdctl shows a help page"),
+    (
+        r#"txn <<< \nput "a\\x41\\n" c\n\n\n"#,
+        "etcdctl ignores a quote that is not closed on its line",
+    ),
     ("txn", "the message names what is missing"),
     ("txn <<< \\n\\n", "the last list needs no empty line"),
     ("txn <<< \\nget a", "the message names what is missing"),
