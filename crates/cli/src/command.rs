@@ -32,6 +32,8 @@ pub struct Command {
     pub about: &'static str,
     /// Further text for the help page.
     pub details: &'static str,
+    /// A sentence that follows each error about the flags or the number of arguments, instead of a reference to the help.
+    pub advice: &'static str,
     /// Examples in the form `arguments # purpose`, without the program's name.
     pub examples: &'static [&'static str],
     /// The command's own flags.
@@ -66,6 +68,7 @@ impl Command {
             synopsis: "",
             about,
             details: "",
+            advice: "",
             examples: &[],
             flags: &[],
             commands: &[],
@@ -107,6 +110,13 @@ impl Command {
     #[must_use]
     pub const fn details(mut self, details: &'static str) -> Command {
         self.details = details;
+        self
+    }
+
+    /// Sets the sentence that follows each error about the flags or the number of arguments.
+    #[must_use]
+    pub const fn advice(mut self, advice: &'static str) -> Command {
+        self.advice = advice;
         self
     }
 

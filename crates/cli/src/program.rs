@@ -139,9 +139,11 @@ impl Program {
             }
             Parsed::InvalidArguments(path, text) => {
                 let name = command::full_name(shown_name, &path);
-                Err(Exit::error(format!(
-                    "{text}\nRun '{name} --help' for the flags and arguments of the command."
-                )))
+                let help =
+                    format!("Run '{name} --help' for the flags and arguments of the command.");
+                let advice =
+                    path.last().map(|command| command.advice).filter(|text| !text.is_empty());
+                Err(Exit::error(format!("{text}\n{}", advice.unwrap_or(&help))))
             }
         };
         match result {

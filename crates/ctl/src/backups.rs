@@ -120,13 +120,21 @@ fn verify(call: &mut Call) -> Result<(), Exit> {
     ))
 }
 
+/// Starts the line of a private key's file that has the public key.
+pub const PUBLIC_KEY_LINE: &str = "# public key: ";
+
+/// Returns a new public key, and the content of the file with its private key.
+pub fn new_key_file() -> Result<(String, String), Exit> {
+    let (public, private, fingerprint) = backup::generate_keys().map_err(failed)?;
+    let content = format!("{PUBLIC_KEY_LINE}{public}\n# fingerprint: {fingerprint}\n{private}\n");
+    Ok((public, content))
+}
+
 fn keygen(call: &mut Call) -> Result<(), Exit> {
-    let ((public, private, fingerprint), path) =
-        (backup::generate_keys().map_err(failed)?, path(&call.args[0]));
+    let ((public, content), path) = (new_key_file()?, path(&call.args[0]));
     let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
     file.and_then(|mut file| {
-        writeln!(file, "# public key: {public}\n# fingerprint: {fingerprint}\n{private}")
-            .and_then(|()| vfs::sync_file(&file))
+        file.write_all(content.as_bytes()).and_then(|()| vfs::sync_file(&file))
     })
     .map_err(|error| {
         Exit::error(format!("cannot create {}: {}", path.display(), go::io_error_text(&error)))

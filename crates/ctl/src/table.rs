@@ -71,6 +71,7 @@ pub static ROOT: Command = {
             &explore::UNDO,
             &rehearse::REHEARSE,
             &console::CONSOLE,
+            &folder::DEPLOY,
             &folder::COMPARE,
         ],
     );

@@ -4,6 +4,7 @@
 //! cluster.yml, admin/  ->  Folder  ->  Plan  ->  a folder for each host, and the next steps
 //! ```
 
+mod backup_key;
 mod cancel;
 mod cluster_file;
 mod folder;
@@ -14,6 +15,7 @@ mod recover;
 mod running;
 
 use crate::cluster_key::DAYS;
+use backup_key::BackupKey;
 use cli::{Call, Command, Exit, Flag, block_on};
 use ctl::backups::{PRIVATE_KEY_FILE, TIMELINE};
 use folder::Folder;
@@ -34,7 +36,8 @@ const FLAGS: &[Flag] = &[
         "",
         "further names by which clients reach the members, such as that of a load balancer",
     ),
-    Flag::text("config-dir", "folder on the hosts for these files").default("/etc/quorate"),
+    Flag::text("config-dir", "folder on the hosts for these files")
+        .default(doctor::folder::CONFIG_DIR),
     Flag::text("data-dir", "folder on the hosts below which the data is stored")
         .default("/var/lib/quorate"),
     DAYS,
@@ -56,7 +59,11 @@ const STATE_FLAGS: &[Flag] = &[
     Flag::text("discard", "for --cancel: the name of a recovery that may have served clients"),
 ];
 
-const CONSENT_FLAGS: &[Flag] = &[
+const ONLY_PREPARE_FLAGS: &[Flag] = &[
+    Flag::text(
+        backup_key::FLAG,
+        "file on this computer with the private key of the backup; a new cluster creates it",
+    ),
     Flag::switch(
         "data-moved",
         "accepts another data-dir or wal-dir of a member; you move its data before it starts",
@@ -64,16 +71,16 @@ const CONSENT_FLAGS: &[Flag] = &[
     Flag::switch("unencrypted-backup", "accepts that the members stop encrypting their backup"),
 ];
 
-static PREPARE_FLAGS: [Flag; FLAGS.len() + CONSENT_FLAGS.len()] =
-    Flag::concat(FLAGS, CONSENT_FLAGS);
+static PREPARE_FLAGS: [Flag; FLAGS.len() + ONLY_PREPARE_FLAGS.len()] =
+    Flag::concat(FLAGS, ONLY_PREPARE_FLAGS);
 static RECOVER_FLAGS: [Flag; STATE_FLAGS.len() + FLAGS.len()] = Flag::concat(STATE_FLAGS, FLAGS);
 
 pub(crate) static PREPARE: Command = Command::leaf(prepare, "prepare", "<folder> [<name>=<host>...]", "Writes the files of a secure cluster, in a folder for each host")
 .details(
     "It contacts no host. The file cluster.yml in the folder keeps the members and the flags. After a\n\
-     change of that file or of the key, run the command again: it prints the steps for each changed host.",
+     change of that file or of the key, run the command again. `quoratectl deploy` then brings it to the hosts.",
 )
-.examples(&["prepare cluster m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 # also prints the next steps", "prepare cluster # after an edit of cluster/cluster.yml"])
+.examples(&["prepare cluster m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 # a new cluster", "prepare cluster # after an edit of cluster/cluster.yml"])
 .flags(&PREPARE_FLAGS)
 .only_in_quorate();
 
@@ -82,13 +89,14 @@ pub(crate) static RECOVER: Command = Command::leaf(|call| block_on(recover::reco
     "The folder is that of `prepare`. Name the members only if they change. It and TMPDIR each need as\n\
      much space as the store. No host gets the private key, and no data on a host is deleted.",
 )
-.examples(&["recover cluster --private-key-file backup.key # also prints the next steps", "recover cluster --cancel"])
+.examples(&["recover cluster --private-key-file backup.key # on the same addresses", "recover cluster --cancel"])
 .flags(&RECOVER_FLAGS)
 .only_in_quorate();
 
 fn prepare(call: &mut Call) -> Result<(), Exit> {
     let mut folder = Folder::read(call)?;
     let stored = folder.file.settings.clone();
+    let backup_key = BackupKey::of_flag(call, &mut folder)?;
     folder.apply_arguments(call)?;
     let is_rebuilt = folder.is_derived && !folder.admin.exists() && stored == folder.file.settings;
     let on_edit = if call.args.len() > 1 { OnEdit::Keep } else { OnEdit::Fail };
@@ -100,6 +108,7 @@ fn prepare(call: &mut Call) -> Result<(), Exit> {
     if !call.switch("unencrypted-backup") {
         plan.check_keeps_encryption()?;
     }
+    backup_key.map_or(Ok(()), |key| key.save(call))?;
     plan.write()?;
     next_steps::print(call, &folder, &plan, is_rebuilt)
 }

@@ -117,7 +117,7 @@ pub(super) fn quorum(checks: &mut Checks<'_>) {
                 },
             )
             .evidence(format!("voting members: {voters}"))
-            .remedy(cluster.if_prepared("Run three or five: list them in cluster.yml, and run `quorateutl prepare <folder>`.", "Run three or five: see \"Add a member\" in docs/running.md."));
+            .remedy(cluster.if_prepared("Run three or five: list them in cluster.yml, and run `quorateutl prepare <folder>` and `quoratectl deploy <folder>`.", "Run three or five: see \"Add a member\" in docs/running.md."));
     }
 }
 
@@ -194,7 +194,10 @@ pub(super) fn absent(checks: &mut Checks<'_>) {
                 checks
                     .problem("member-down", format!("{name} was added, but has not started."))
                     .evidence(reason)
-                    .remedy(cluster.if_prepared("Copy its files and start it, as `quorateutl prepare <folder>` prints, or remove it.", "Start it with the flags that `member add` has printed, or remove it."));
+                    .remedy(cluster.if_prepared(
+                        "Start it with `quoratectl deploy <folder>`, or remove it.",
+                        "Start it with the flags that `member add` has printed, or remove it.",
+                    ));
             }
             Err(reason) => {
                 checks
@@ -291,7 +294,7 @@ pub(super) fn client_ports(checks: &mut Checks<'_>) {
                     format!("Clients cannot open a TLS connection to {}.", member.name()),
                 )
                 .evidence(error)
-                .remedy(cluster.if_prepared("It signs its own certificate. Correct its clock, and copy its files again, as `quorateutl prepare <folder>` prints.", "Correct its --cert-file or its --trusted-ca-file."));
+                .remedy(cluster.if_prepared("It signs its own certificate. Correct its clock, and run `quoratectl deploy <folder>`.", "Correct its --cert-file or its --trusted-ca-file."));
         } else if member.observation.as_ref().is_ok_and(|found| found.url.is_empty()) {
             checks
                 .advice("client-port", format!("{} works, but was only reached through a peer.", member.name()))

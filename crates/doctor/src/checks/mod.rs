@@ -161,7 +161,7 @@ impl Cluster {
     fn setting(&self, name: &str) -> String {
         self.if_prepared(
             format!(
-                "`{}` in cluster.yml (`quorateutl prepare <folder>` applies it)",
+                "`{}` in cluster.yml (`quorateutl prepare <folder>` and `quoratectl deploy <folder>` apply it)",
                 name.replace('=', ": ")
             ),
             format!("--{name}"),

@@ -35,7 +35,7 @@ pub(super) fn unknown_keys(checks: &mut Checks<'_>) {
     {
         checks.advice("unknown-keys", format!("{} ignores keys in {}.", member.name(), facts.config_file))
 .evidence(facts.unknown_keys.join(", "))
-.remedy(format!("{} {RESTART}", cluster.if_prepared("Put the right keys into cluster.yml, run `quorateutl prepare <folder>`, and copy the host's files.", "Correct or remove them.")));
+.remedy(format!("{} {RESTART}", cluster.if_prepared("Put the right keys into cluster.yml, and run `quorateutl prepare <folder>` and `quoratectl deploy <folder>`.", "Correct or remove them.")));
     }
 }
 
@@ -222,7 +222,7 @@ pub(super) fn differences(checks: &mut Checks<'_>) {
             .remedy(format!(
                 "{} {RESTART}",
                 cluster.if_prepared(
-                    "Run `quorateutl prepare <folder>`, and copy the files of each host.",
+                    "Run `quorateutl prepare <folder>`, and `quoratectl deploy <folder>`.",
                     "Give all members the same value."
                 )
             ));

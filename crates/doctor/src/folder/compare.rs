@@ -6,15 +6,15 @@
 //!
 //! Invariant: a host's key or setting may be replaced only if the folder's journal shows that it came from this folder.
 
-use super::journal::PUBLIC_KEYS;
-use super::{Folder, Host, Journal, Running, State, TOKEN_SETTING, observe_all};
+use super::journal::{Hashes, PUBLIC_KEYS};
+use super::{Folder, Host, Installed, Journal, Running, State, TOKEN_SETTING, observe_all};
 use std::collections::BTreeSet;
 
 /// Each recovery continues above this revision.
 const RECOVERED_REVISION: i64 = 1_000_000_000;
 
-const ROLL_OUT: &str =
-    "Run `quorateutl prepare <folder>`, and the line that it prints for this host.";
+const ROLL_OUT: &str = "Run `quorateutl prepare <folder>`, and `quoratectl deploy <folder>`.";
+const STOP_OR_CANCEL: &str = "To replace that data, stop all members first. To keep it, run `quorateutl recover <folder> --cancel`.";
 const USE_NEWEST: &str = "Use the newest copy of the folder, or rebuild it: see \"The folder is lost\" in docs/production.md.";
 const NAME_ALL: &str =
     "Run `quorateutl prepare <folder>` with all members and their right addresses.";
@@ -88,23 +88,12 @@ impl<'a> Comparison<'a> {
             .map_or(&State::Refusing, |(_, state)| state)
     }
 
-    /// Returns true if neither a host nor another member can say whether it serves.
+    /// Returns true if a member reports other settings than the folder has for it.
     #[must_use]
-    pub fn is_unknown(&self, url: &str) -> bool {
-        matches!(self.state(url), State::Unreachable) && self.running().next().is_none()
-    }
-
-    /// Returns true if a host waits for its cluster, or is silent and no member that any other knows.
-    #[must_use]
-    pub fn has_not_started(&self, url: &String) -> bool {
-        let lacks_it = |running: &Running| {
-            !running.members.is_empty()
-                && running.members.iter().all(|member| !member.client_urls.contains(url))
-        };
-        match self.state(url) {
-            State::Waiting => true,
-            State::Refusing | State::Unreachable => {
-                self.running().all(|(_, running)| lacks_it(running))
+    pub fn runs_with_other_settings(&self, host: &Host) -> bool {
+        match self.state(&host.url) {
+            State::Running(running) => {
+                self.of_settings(host, &host.url, &running.settings).is_some()
             }
             _ => false,
         }
@@ -139,12 +128,16 @@ impl<'a> Comparison<'a> {
             match self.of_identity(host, running) {
                 Some(difference) => all.push(difference),
                 None => all.extend(
-                    self.of_key(host, running).into_iter().chain(self.of_settings(host, running)),
+                    self.of_key(host, &running.generations, true)
+                        .into_iter()
+                        .chain(self.of_settings(host, &host.url, &running.settings)),
                 ),
             }
         }
         // One host can be edited. If all have unknown settings, the files for a silent host are outdated too.
-        let mut settings = self.running().map(|(host, running)| self.of_settings(host, running));
+        let mut settings = self
+            .running()
+            .map(|(host, running)| self.of_settings(host, &host.url, &running.settings));
         if settings.all(|found| found.is_some_and(|found| found.kind == Kind::Harmful)) {
             all.iter_mut().for_each(|difference| difference.member = None);
         }
@@ -163,12 +156,93 @@ impl<'a> Comparison<'a> {
         all
     }
 
+    /// Applies the rules to the files of the hosts, and returns the harmful differences. Each host comes with its files,
+    /// and with whether its member runs and has joined a cluster.
+    pub fn of_files<'b>(
+        &self,
+        hosts: impl Iterator<Item = (&'b Host, Option<&'b Installed>, bool)>,
+    ) -> Vec<Difference> {
+        let (mut all, mut has_current_host) = (Vec::new(), false);
+        for (host, installed, has_joined) in hosts {
+            match installed {
+                Some(installed) if installed.is_trial() => {}
+                Some(installed) => match self.of_installed(host, installed, has_joined) {
+                    Some(found) if has_joined => all.push(found),
+                    // A stopped host can have belonged to another cluster.
+                    Some(found) => all.push(found.of(host)),
+                    None => has_current_host = true,
+                },
+                None if has_joined && !matches!(self.state(&host.url), State::Running(_)) => {
+                    let text =
+                        format!("A member runs at {}, but its settings are unknown.", host.address);
+                    let evidence = format!("{} has no valid quorate.yml", self.folder.config_dir);
+                    let remedy = "Check the address, and config-dir in cluster.yml.";
+                    all.push(Difference::new(Kind::Harmful, text, evidence, remedy).of(host));
+                }
+                None => {}
+            }
+        }
+        // If no host confirms the folder, the files for a new host are outdated too.
+        if !has_current_host {
+            all.iter_mut().for_each(|difference| difference.member = None);
+        }
+        all
+    }
+
+    fn of_installed(
+        &self,
+        host: &Host,
+        installed: &Installed,
+        has_joined: bool,
+    ) -> Option<Difference> {
+        let (name, url) = (&host.name, installed.url());
+        let differs = |key: &&str| installed.config.text(key) != host.config.text(key);
+        let evidence = |key: &str| format!("{key} in its quorate.yml");
+        let discarded = installed.config.text("discarded-recovery");
+        if discarded.is_some() && discarded == self.folder.recovery {
+            let text = format!("{name} has canceled this folder's recovery.");
+            let evidence = evidence("discarded-recovery");
+            return Some(Difference::new(Kind::OtherCluster, text, evidence, USE_NEWEST));
+        }
+        if differs(&TOKEN_SETTING) {
+            let token = installed.settings.get(TOKEN_SETTING);
+            let other = |text, remedy| {
+                Some(Difference::new(Kind::OtherCluster, text, evidence(TOKEN_SETTING), remedy))
+            };
+            if !self.folder.journal.has_setting(&url, TOKEN_SETTING, token) {
+                let text =
+                    format!("{name} has a cluster or a recovery that this folder does not know.");
+                return other(text, USE_NEWEST);
+            } else if has_joined {
+                let text =
+                    format!("{name} serves the data from before this folder's last `recover`.");
+                return other(text, STOP_OR_CANCEL);
+            }
+        }
+        let of_key = self.of_key(host, &installed.generations, has_joined);
+        let of_settings = self.of_settings(host, &url, &installed.settings);
+        if let Some(found) = of_key.into_iter().chain(of_settings).find(|found| found.stops(name)) {
+            return Some(found);
+        }
+        let key =
+            ["name", "data-dir", "wal-dir"].into_iter().find(differs).filter(|_| has_joined)?;
+        let (text, remedy) = match key {
+            "name" => (format!("Another member runs at the address of {name}."), NAME_ALL),
+            _ => (
+                format!("{name} would restart without its data."),
+                "Stop this member, move its data, and deploy only this host.",
+            ),
+        };
+        Some(Difference::new(Kind::Harmful, text, evidence(key), remedy).of(host))
+    }
+
     /// Prevents a copy to a server that cannot be examined, and a second cluster beside hosts that the folder no longer lists.
     fn of_state(&self, url: &str, state: &State) -> Option<Difference> {
         let is_alone = self.running().next().is_none();
         // A new key at the others can cut off a host whose key is unknown.
-        let changes_key =
-            self.running().any(|(host, running)| self.of_key(host, running).is_some());
+        let changes_key = self
+            .running()
+            .any(|(host, running)| self.of_key(host, &running.generations, true).is_some());
         let cluster_id = |running: &Running| running.status.header.unwrap_or_default().cluster_id;
         match (self.host(url), state) {
             (Some(host), State::Unverified(reason)) => {
@@ -182,7 +256,7 @@ impl<'a> Comparison<'a> {
                              `cluster-key switch --back` and `prepare`. With another CA for clients, set ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY."
                     }
                     false => {
-                        "Check the address. If this host has missed a round of the key's replacement, stop it, run its line, and start it."
+                        "Check the address. If this host has missed a round of the key's replacement, stop its member, and deploy again."
                     }
                 };
                 let difference = Difference::new(Kind::Harmful, text, reason, remedy);
@@ -236,7 +310,7 @@ impl<'a> Comparison<'a> {
         let (text, remedy) = if is_unrecovered || (differs(TOKEN_SETTING) && is_known) {
             (
                 format!("{name} serves the data from before this folder's last `recover`."),
-                "To replace that data, stop this member first. To keep it, run `quorateutl recover <folder> --cancel`.",
+                STOP_OR_CANCEL,
             )
         } else if differs(TOKEN_SETTING) {
             (
@@ -260,10 +334,9 @@ impl<'a> Comparison<'a> {
     }
 
     /// Prevents a copy after which members would reject each other's certificates: one that brings back a retired key, or skips
-    /// a round of the key's replacement.
-    fn of_key(&self, host: &Host, running: &Running) -> Option<Difference> {
+    /// a round of the key's replacement. A stopped member may skip rounds.
+    fn of_key(&self, host: &Host, present: &[String], is_running: bool) -> Option<Difference> {
         let Host { name, generations: wanted, newest_generation, .. } = host;
-        let present = &running.generations;
         let signing = present.first().filter(|_| present != wanted)?;
         let is_unknown =
             |id: &String| !wanted.contains(id) && !self.folder.journal.has(Journal::GENERATION, id);
@@ -282,8 +355,8 @@ impl<'a> Comparison<'a> {
                 evidence,
                 USE_NEWEST,
             )
-        } else if !wanted.contains(signing) || !present.contains(&wanted[0]) {
-            let remedy = "The members would reject each other. Stop this one before the copies, or first give it the file of that round.";
+        } else if is_running && (!wanted.contains(signing) || !present.contains(&wanted[0])) {
+            let remedy = "The members would reject each other. Stop this one before you deploy, or first give it the file of that round.";
             Difference::new(
                 Kind::Harmful,
                 format!("{name} has missed a round of the key's replacement."),
@@ -301,9 +374,12 @@ impl<'a> Comparison<'a> {
     }
 
     /// Prevents a copy that would undo a setting from a newer folder, or from an edit on the host.
-    fn of_settings(&self, host: &Host, running: &Running) -> Option<Difference> {
-        let Host { name, url, settings: wanted, .. } = host;
-        let present = Some(&running.settings).filter(|settings| !settings.is_empty())?;
+    /// `url` is the client URL under which the journal has the present settings.
+    fn of_settings(&self, host: &Host, url: &str, present: &Hashes) -> Option<Difference> {
+        let Host { name, settings: wanted, .. } = host;
+        if present.is_empty() {
+            return None;
+        }
         let mut keys = BTreeSet::from_iter(wanted.keys().chain(present.keys()).map(String::as_str));
         // The hosts can get the backup's public keys in another way.
         keys.retain(|key| {
@@ -320,7 +396,7 @@ impl<'a> Comparison<'a> {
                 .then(|| Difference::new(Kind::Pending, text, known.join(", "), ROLL_OUT));
         }
         let text = format!(
-            "{name} runs with settings that this folder has never had, and a copy would undo them."
+            "{name} has settings that this folder has never had, and a copy would undo them."
         );
         let remedy = "Use the newest copy of the folder. If they were changed on the host, put them into cluster.yml, and run `quorateutl prepare <folder>`.";
         Some(Difference::new(Kind::Harmful, text, unknown.join(", "), remedy).of(host))
@@ -340,7 +416,7 @@ impl<'a> Comparison<'a> {
         let mut all = Vec::new();
         for host in &self.folder.hosts {
             if members.iter().all(|member| !member.client_urls.contains(&host.url)) {
-                let remedy = "Check its address. Start it with its line from `quorateutl prepare <folder>`, or leave it out of the folder's members.";
+                let remedy = "Check its address. Start it with `quoratectl deploy <folder>`, or leave it out of the folder's members.";
                 let evidence = format!("no member has the URL {}", host.url);
                 all.push(Difference::new(
                     Kind::Pending,

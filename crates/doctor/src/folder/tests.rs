@@ -29,7 +29,7 @@ fn folder(history: &[(&str, &str)]) -> Folder {
         newest_generation: generations(key).into_iter().max(),
         ..Host::default()
     };
-    Folder { hosts: vec![host], recovery: None, journal, is_prepared: true }
+    Folder { hosts: vec![host], journal, is_prepared: true, ..Folder::default() }
 }
 
 fn running(key: &str, text: &str) -> State {
@@ -118,5 +118,38 @@ fn a_host_with_an_unknown_key_stops_a_new_key_for_the_others() {
             vec![("a".into(), running(key, "")), ("b".into(), State::Unverified(String::new()))];
         let differences = Comparison { folder: &folder, states }.differences();
         assert_eq!(differences.iter().any(|found| found.stops("a")), is_stopped, "{differences:?}");
+    }
+}
+
+/// Returns the kind of the first difference between a folder and the files of its host.
+fn kind_of_files(folder: &Folder, text: &str, has_joined: bool) -> Option<Kind> {
+    let installed = Installed::parse(text, "");
+    let comparison = Comparison { folder, states: Vec::new() };
+    let hosts = [(&folder.hosts[0], installed.as_ref(), has_joined)];
+    comparison.of_files(hosts.into_iter()).first().map(|found| found.kind)
+}
+
+#[test]
+fn the_files_of_a_host_show_an_outdated_folder() {
+    let common = "cluster-key-file: k\nadvertise-client-urls: a\n";
+    let history =
+        ["initial-cluster-token: before\ndata-dir: /one/a", "data-dir: /one/a", "data-dir: /two/a"]
+            .map(|text| format!("{common}{text}"));
+    let mut folder = folder(&history.each_ref().map(|text| ("", text.as_str())));
+    let text = |text: &str| format!("name: a\ninitial-cluster-token: t\n{common}{text}");
+    folder.hosts[0].config = Settings::parse(&text("data-dir: /two/a"), "".as_ref()).unwrap();
+    let (harmful, other) = (Some(Kind::Harmful), Some(Kind::OtherCluster));
+    for (installed, if_stopped, if_joined) in [
+        (text("data-dir: /two/a"), None, None),
+        (text("data-dir: /two/a\nmax-txn-ops: 9"), harmful, harmful),
+        (text("data-dir: /one/a"), None, harmful),
+        (text("data-dir: /one/a\ninitial-cluster-token: before"), None, other),
+        (text("data-dir: /two/a\ninitial-cluster-token: later"), other, other),
+        ("listen-client-urls: http://10.0.0.1:2379".to_owned(), other, other),
+        ("listen-client-urls: http://localhost:2379".to_owned(), None, None),
+        (String::new(), None, harmful),
+    ] {
+        assert_eq!(kind_of_files(&folder, &installed, false), if_stopped, "{installed}");
+        assert_eq!(kind_of_files(&folder, &installed, true), if_joined, "{installed}");
     }
 }

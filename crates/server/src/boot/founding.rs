@@ -63,7 +63,7 @@ impl Founding {
         let path = self.snapshot.as_ref().filter(|path| !path.exists())?;
         Some(Obstacle::NeedsRestore(format!(
             "no member has data, and {} is missing: copy it to this host. With a folder of `prepare`, run `quorateutl \
-             recover <folder>`, and copy the files again",
+             recover <folder>`, and `quoratectl deploy <folder>`",
             path.display()
         )))
     }

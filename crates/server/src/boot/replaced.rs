@@ -30,7 +30,7 @@ pub(super) fn check(fs: &dyn Fs, dir: &Path, discarded_recovery: &str) -> Result
         return fs.remove(&path).map_err(Fatal::disk(&path));
     }
     let reason = format!(
-        "{} has old data: since a recovery, this member uses {successor}. Copy this host's files from the newest folder of \
+        "{} has old data: since a recovery, this member uses {successor}. Deploy the newest folder of \
          `quorateutl prepare`. To serve the old data on purpose, run `quorateutl recover <folder> --cancel`, or delete {}",
         dir.display(),
         path.display()

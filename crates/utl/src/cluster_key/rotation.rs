@@ -95,7 +95,7 @@ fn read(call: &Call, keep: &str) -> Result<(ClusterKey, Stage), Exit> {
 fn save(call: &mut Call, key: &ClusterKey, next_step: &str) -> Result<(), Exit> {
     new_files::replace(&path(&call.args[0]), &key.to_pem())?;
     call.io.print(format!(
-        "Generations: {}. The first one signs.\nCopy the file to all members; for a prepared cluster, `quorateutl prepare <folder>` prints the commands.\nCheck with `quoratectl doctor` that all \
+        "Generations: {}. The first one signs.\nCopy the file to all members; for a prepared cluster, run `quorateutl prepare <folder>` and `quoratectl deploy <folder>`.\nCheck with `quoratectl doctor` that all \
          have these generations. It lists them unless there is only one.\n{next_step}\n",
         key.generations().join(", ")
     ))

@@ -35,7 +35,7 @@ pub(super) async fn cancel(call: &mut Call, mut folder: Folder) -> Result<(), Ex
     if let Some(other) = discarded.filter(|other| *other != name) {
         return Err(Exit::error(match folder.journal.has(Journal::CANCELED, other) {
             true => format!(
-                "{other} is canceled already. `quorateutl prepare` prints the lines for the hosts"
+                "{other} is canceled already. `quoratectl deploy` brings the folder to the hosts"
             ),
             false => format!("--discard: the last recovery is {name}"),
         }));

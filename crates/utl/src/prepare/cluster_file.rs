@@ -3,13 +3,13 @@
 //!
 //! Invariant: the configuration of any one host has everything from which those of all hosts follow.
 
-use super::host::{Host, PASSWORD_FILE};
+use super::host::Host;
 use cli::Exit;
-use doctor::folder::{CLUSTER_FILE, Entry, KEY_FILE, Settings};
+use doctor::folder::{CLUSTER_FILE, Entry, KEY_FILE, PASSWORD_FILE, Settings};
 use go::quote_json as quoted;
 use std::path::Path;
 
-const HEAD: &str = r#"# A Quorate cluster. After a change, run `quorateutl prepare` on this folder, and then the commands that it prints.
+const HEAD: &str = r#"# A Quorate cluster. After a change, run `quorateutl prepare` on this folder, and then `quoratectl deploy`.
 # All hosts get each setting that you add, such as `quota-backend-bytes: 8589934592`. `quorate --help` lists them.
 # With a member's name before the key, only that host gets it: `m1/leader-priority: 1`.
 members: ""

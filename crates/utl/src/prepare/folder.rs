@@ -1,13 +1,13 @@
 //! [`Folder`]: the files of a cluster that are not derived from others. Missing ones are taken from a host's folder.
 
 use super::cluster_file::ClusterFile;
-use super::host::{Host, PASSWORD_FILE};
+use super::host::Host;
 use crate::cluster_key::failed;
 use crate::names::check_host;
 use cli::{Call, Exit, path};
 use doctor::folder::{
-    ADMIN, CLUSTER_FILE, CONFIG_FILE, Entry, Journal, KEY_FILE, PUBLIC_KEY_SETTING, Settings,
-    client_url, hashes,
+    ADMIN, CLUSTER_FILE, CONFIG_FILE, Entry, Journal, KEY_FILE, PASSWORD_FILE, PUBLIC_KEY_SETTING,
+    Settings, client_url, hashes,
 };
 use net::ClusterKey;
 use std::cmp::Reverse;

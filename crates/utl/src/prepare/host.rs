@@ -5,8 +5,6 @@ use cli::Exit;
 use doctor::folder::{ADMIN, CLUSTER_FILE};
 use std::net::SocketAddr;
 
-pub(super) const PASSWORD_FILE: &str = "root-password";
-
 #[derive(Clone)]
 pub(super) struct Host {
     pub name: String,

@@ -6,12 +6,12 @@
 
 use super::cluster_file::DIFFERENCE;
 use super::folder::{Folder, TOKEN_FILE, read_text};
-use super::host::{Host, PASSWORD_FILE};
+use super::host::Host;
 use crate::cluster_key::{client_files, end_of_validity};
 use crate::new_files;
 use cli::{Call, Exit};
 use doctor::folder::{
-    CLUSTER_FILE, CONFIG_FILE, Journal, KEY_FILE, KEYS_WITHOUT_RESTART, PUBLIC_KEY_SETTING,
+    CLUSTER_FILE, CONFIG_FILE, INCOMPLETE, Journal, KEY_FILE, PASSWORD_FILE, PUBLIC_KEY_SETTING,
     Settings, VARIABLE, client_url, hashes,
 };
 use go::shell_word;
@@ -20,9 +20,6 @@ use std::path::{Path, PathBuf};
 
 /// Starts the first line of a configuration. The checksum of the other lines shows whether they were edited.
 const CHECKSUM: &str = "# Checksum: ";
-
-/// This file exists from the first write until the next steps are printed.
-pub(super) const UNREPORTED: &str = "unreported";
 
 /// A smaller quota or request limit was surely meant in another unit, and would make ordinary writes fail.
 const QUOTA_BYTES_MIN: u64 = 1 << 20;
@@ -36,19 +33,10 @@ pub(super) enum OnEdit {
     Keep,
 }
 
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Action {
-    None,
-    Copy,
-    Restart,
-    Start,
-    /// A restart of a member that has not found its cluster.
-    EndWait,
-}
-
 pub(super) struct HostChange {
     pub host: Host,
-    pub action: Action,
+    /// Whether the host gets a new member, or other data.
+    pub is_new: bool,
     /// The keys and files that have changed.
     pub changed: Vec<String>,
 }
@@ -56,11 +44,11 @@ pub(super) struct HostChange {
 pub(super) struct Plan {
     pub hosts: Vec<HostChange>,
     pub warnings: Vec<String>,
-    /// Whether an earlier command may have changed hosts without reporting them.
-    pub was_interrupted: bool,
     /// A host that has encrypted its backup, and would continue it without encryption.
     loses_encryption: Option<String>,
     files: Vec<(PathBuf, String)>,
+    /// Keeps `deploy` from copying a folder that is written only in part.
+    incomplete: PathBuf,
     on_edit: OnEdit,
 }
 
@@ -81,9 +69,9 @@ impl Plan {
         let mut plan = Self {
             hosts: Vec::new(),
             warnings: Vec::new(),
-            was_interrupted: admin.join(UNREPORTED).exists(),
             loses_encryption: None,
-            files: vec![(admin.join(UNREPORTED), String::new())],
+            files: vec![(admin.join(INCOMPLETE), String::new())],
+            incomplete: admin.join(INCOMPLETE),
             on_edit,
         };
         let mut shared = vec![(KEY_FILE, key.to_pem()), (PASSWORD_FILE, folder.password.clone())];
@@ -196,12 +184,12 @@ impl Plan {
 
     /// Fails if a member would start without its data or its log.
     pub(super) fn check_same_data_folders(&self) -> Result<(), Exit> {
-        for HostChange { host, action, changed } in &self.hosts {
+        for HostChange { host, is_new, changed } in &self.hosts {
             let key = changed.iter().find(|key| ["data-dir", "wal-dir"].contains(&key.as_str()));
-            if let Some(key) = key.filter(|_| *action != Action::Start) {
+            if let Some(key) = key.filter(|_| !is_new) {
                 return Err(Exit::error(format!(
                     "{} has another {key}, so it would start without its data. To move the data, add --data-moved. \
-                     Then stop each member, and move its data, before you run its command",
+                     Then stop one member after the other, move its data, and deploy it by its name",
                     host.name
                 )));
             }
@@ -281,7 +269,7 @@ impl Plan {
         }
         let path = dir.join(CONFIG_FILE);
         let mut content = with_checksum(&config.to_string());
-        let mut action = Action::Start;
+        let mut is_new = true;
         if let Some(old_text) = read_text(&path)? {
             let old = Settings::parse(&old_text, &path).map_err(Exit::error)?;
             let mut keys = old.differing_keys(config);
@@ -310,8 +298,8 @@ impl Plan {
                 (content, keys) = (old_text.clone(), Vec::new());
             }
             let has = |key: &str| keys.iter().any(|changed| changed == key);
-            let is_new_member = has("initial-cluster-token") || has("initial-advertise-peer-urls");
-            if !is_new_member && (has("data-dir") || has("wal-dir")) {
+            is_new = has("initial-cluster-token") || has("initial-advertise-peer-urls");
+            if !is_new && (has("data-dir") || has("wal-dir")) {
                 self.warnings.push(format!(
                     "{} has another folder for its data: stop it, and move the data there",
                     host.name
@@ -324,24 +312,9 @@ impl Plan {
                 self.loses_encryption = Some(host.name.clone());
             }
             changed.extend(keys);
-            let needs_restart = |name: &String| {
-                ![KEY_FILE, PASSWORD_FILE]
-                    .iter()
-                    .chain(&KEYS_WITHOUT_RESTART)
-                    .any(|other| name == other)
-            };
-            action = if is_new_member {
-                Action::Start
-            } else if changed.iter().any(needs_restart) {
-                Action::Restart
-            } else if changed.is_empty() && content == old_text {
-                Action::None
-            } else {
-                Action::Copy
-            };
         }
         self.files.push((path, content));
-        self.hosts.push(HostChange { host: host.clone(), action, changed });
+        self.hosts.push(HostChange { host: host.clone(), is_new, changed });
         Ok(())
     }
 
@@ -398,6 +371,7 @@ impl Plan {
             Some(present) if present == *content => Ok(()),
             Some(_) => new_files::replace(path, content),
             None => new_files::create(std::slice::from_ref(file)),
-        })
+        })?;
+        std::fs::remove_file(&self.incomplete).map_err(|error| Exit::from_error(&error))
     }
 }

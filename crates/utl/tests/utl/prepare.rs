@@ -98,13 +98,18 @@ fn the_cluster_file_can_have_plain_numbers_and_lists() {
 #[test]
 fn a_misspelled_key_is_rejected_in_each_file_also_with_a_list_of_members() {
     for edit in [
-        "echo backup-too: /x >>c/cluster.yml",
-        "echo backup-too: /x >>c/a/quorate.yml",
-        "echo backup-too: /x >>c/a/quorate.yml; rm c/cluster.yml",
+        "echo $key: 1 >>c/cluster.yml",
+        "echo $key: 1 >>c/a/quorate.yml",
+        "echo $key: 1 >>c/a/quorate.yml; rm c/cluster.yml",
     ] {
-        let script = format!("{edit}; prepare a=10.0.0.1 B=db.test 3=fd00::");
-        let error = Folder::new().run(&script).unwrap_err();
-        assert!(error.contains("unknown key backup-too"), "{edit}: {error}");
+        // A member itself rejects a misspelled protection.
+        for (key, expected) in
+            [("max-txn-op", "unknown key max-txn-op"), ("backup-too", "backup-too has no effect")]
+        {
+            let script = format!("key={key}; {edit}; prepare a=10.0.0.1 B=db.test 3=fd00::");
+            let error = Folder::new().run(&script).unwrap_err();
+            assert!(error.contains(expected), "{edit}: {error}");
+        }
     }
 }
 
@@ -135,10 +140,10 @@ fn a_folder_without_the_cluster_file_keeps_the_edits_of_its_hosts() {
     let folder = Folder::new();
     folder.run("rm c/cluster.yml; sed -i '1d; /stay-rem/d; /wait-for/d; /^auto-compaction/d; $a max-txn-ops: 9' c/*/*.yml; echo leader-priority: 1 >>c/a/quorate.yml").unwrap();
     let printed = folder.run("prepare a=10.0.0.1 B=db.test d=10.0.0.4").unwrap();
-    let restarts = printed
-        .lines()
-        .filter(|line| line.contains("systemctl") && !line.contains("--only-waiting"));
-    assert_eq!(restarts.count(), 1, "{printed}");
+    assert!(
+        printed.contains("a has changed in initial-cluster, stay-removed, wait-for-restore.\n"),
+        "{printed}"
+    );
     assert_eq!(
         folder
             .run("grep -E '^(max-txn|leader-|auto-comp)' c/[ad]/*.yml | cut -d : -f 1,2")
@@ -148,13 +153,19 @@ fn a_folder_without_the_cluster_file_keeps_the_edits_of_its_hosts() {
 }
 
 #[test]
-fn a_change_that_was_not_printed_is_printed_by_the_next_command() {
+fn a_new_cluster_creates_the_key_of_its_backup_and_never_replaces_it() {
     let folder = Folder::new();
-    folder.run("echo a/max-txn-ops: 9 >>c/cluster.yml; prepare >/dev/full").unwrap_err();
+    folder
+        .prints("prepare --backup-key-file key; grep -f c/a/backup.pub key", "# public key: age1");
     folder.prints(
-        "echo B/max-txn-ops: 9 >>c/cluster.yml; prepare",
-        "ssh 10.0.0.1 sudo systemctl restart",
+        "cp key saved; prepare --backup-key-file key; cmp key saved",
+        "No host has changed",
     );
+    let error = folder.run("prepare --backup-key-file mistyped").unwrap_err();
+    assert!(error.contains("the backup has another key"), "{error}");
+    folder.run("test ! -e mistyped; ! grep -r AGE-SECRET c").unwrap();
+    // The folder is lost, and the key is not.
+    folder.run("mv c lost; prepare a=10.0.0.1 --backup-to /b --backup-key-file key; cmp {c,lost}/a/backup.pub").unwrap();
 }
 
 #[test]
@@ -184,7 +195,7 @@ fn a_backup_loses_its_encryption_only_on_request() {
 #[test]
 fn printed_paths_are_words_of_a_shell() {
     let folder = Folder::new();
-    folder.prints("\"$0\" prepare -- '-a b' a=10.0.0.1", "compare './-a b' a=");
+    folder.prints("\"$0\" prepare -- '-a b' a=10.0.0.1", "deploy './-a b'");
     folder.prints(
         "\"$0\" cluster-key proxy c/admin/cluster.pem proxy.test --out 'a b'",
         "--cacert='a b/ca.crt' ",

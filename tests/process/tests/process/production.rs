@@ -1,8 +1,8 @@
 //! The steps of `docs/production.md`. Each host is an address of the loopback network, with the usual ports.
 
 mod access;
+mod deploy;
 mod hosts;
-mod pasted;
 mod sequences;
 mod slips;
 mod worst_day;
@@ -39,14 +39,10 @@ impl Site {
             std::os::unix::fs::symlink(subject().path, folder.path().join(name))
                 .expect("the link can be created");
         }
-        // `quoratectl compare` must not start the real ssh. Here, all hosts share the network of this machine.
-        let ssh = format!("printf '%s\\n' '#!/bin/sh' '{PROBE_SSH}' >ssh; chmod +x ssh");
         // Concurrent tests need different addresses, because the ports are fixed. No other test has this number.
         let [high, low] = free_address().port().to_be_bytes();
         let network = format!("127.{high}.{low}");
-        let site = Self { folder, network, members: Vec::new(), variables: Vec::new() };
-        site.run(&ssh);
-        site
+        Self { folder, network, members: Vec::new(), variables: Vec::new() }
     }
 
     fn shell(&self, script: &str) -> Command {
@@ -55,7 +51,7 @@ impl Site {
             .args(["-ec", &format!("[ ! -e cluster/admin/env ] || . cluster/admin/env; {script}")])
             .current_dir(&self.folder);
         shell
-            .env("PATH", format!("{}:/usr/bin:/bin", self.folder.path().display()))
+            .env("PATH", format!("{}:{PROGRAMS}:/usr/bin:/bin", self.folder.path().display()))
             .env("NET", &self.network);
         shell.envs(["ETCDCTL_COMMAND_TIMEOUT", "ETCDCTL_DIAL_TIMEOUT"].map(|name| (name, "20s")));
         shell.envs(self.variables.clone());
@@ -116,8 +112,8 @@ impl Site {
 
 const QUORATE: &str = "quorate --config-file quorate.yml";
 
-/// The program `ssh` of a site. It fails if the file `no-ssh` exists.
-const PROBE_SSH: &str = r#"[ ! -e no-ssh ] && shift && exec "$@""#;
+/// The substitutes for `ssh`, `sudo` and the programs of systemd. All hosts share the network of this machine.
+const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process/production/programs");
 
 /// The other tests make the machine slow.
 const DOCTOR: &str =

@@ -207,5 +207,10 @@ impl Target for Bucket {
     }
 }
 
+/// Returns the variables with which a service on another machine reaches the bucket as this process does.
+pub fn portable_variables() -> Result<std::collections::BTreeMap<String, String>> {
+    Variables::of_process().into_portable()
+}
+
 #[cfg(test)]
 mod tests;

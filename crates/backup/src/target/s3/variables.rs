@@ -9,16 +9,13 @@ use std::path::PathBuf;
 
 const SECRETS: [&str; 3] = ["AWS_SESSION_TOKEN", "AWS_SECRET_ACCESS_KEY", "AWS_ACCESS_KEY_ID"];
 
-/// The variables that the library does not know, and this file reads.
-const OWN: [&str; 7] = [
-    "AWS_CA_BUNDLE",
-    "AWS_CONFIG_FILE",
-    "AWS_DEFAULT_PROFILE",
-    "AWS_EC2_METADATA_DISABLED",
-    "AWS_EC2_METADATA_SERVICE_ENDPOINT",
-    "AWS_PROFILE",
-    "AWS_SHARED_CREDENTIALS_FILE",
-];
+/// The variables that select a profile.
+const PROFILE_VARIABLES: [&str; 4] =
+    ["AWS_CONFIG_FILE", "AWS_DEFAULT_PROFILE", "AWS_PROFILE", "AWS_SHARED_CREDENTIALS_FILE"];
+
+/// The other variables that the library does not know, and this file reads.
+const OWN: [&str; 3] =
+    ["AWS_CA_BUNDLE", "AWS_EC2_METADATA_DISABLED", "AWS_EC2_METADATA_SERVICE_ENDPOINT"];
 
 /// The settings with which a profile obtains its credentials from somewhere else.
 const INDIRECT_CREDENTIALS: [&str; 5] =
@@ -69,7 +66,11 @@ impl Variables {
             "AWS_CONTAINER_CREDENTIALS_FULL_URI" => {
                 self.has("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")
             }
-            _ => OWN.contains(&name) || library_key(name).is_some(),
+            _ => {
+                OWN.contains(&name)
+                    || PROFILE_VARIABLES.contains(&name)
+                    || library_key(name).is_some()
+            }
         };
         let names = Vec::from_iter(
             self.values.keys().map(String::as_str).filter(|name| !is_supported(name)),
@@ -133,6 +134,21 @@ impl Variables {
             copy("endpoint_url", "AWS_ENDPOINT");
             copy("ca_bundle", "AWS_CA_BUNDLE");
         }
+    }
+
+    /// Returns the values with which a service on another machine reaches the same bucket.
+    pub(super) fn into_portable(mut self) -> Result<BTreeMap<String, String>> {
+        if !self.has("AWS_ACCESS_KEY_ID") || !self.has("AWS_SECRET_ACCESS_KEY") {
+            return Err(Error::Other(self.no_credentials()));
+        }
+        if self.has("AWS_SESSION_TOKEN") {
+            return Err(Error::Other(
+                "with AWS_SESSION_TOKEN, the credentials expire, and the backup would end: use the keys of a user for the backup"
+                    .to_owned(),
+            ));
+        }
+        self.values.retain(|name, _| !PROFILE_VARIABLES.contains(&name.as_str()));
+        Ok(self.values)
     }
 
     pub(super) fn warnings(&self) -> &[String] {

@@ -1,12 +1,10 @@
-//! Runs the commands that `prepare` prints. The disk of a host is a folder with its address as the name.
+//! Runs `quoratectl deploy`, and the members that it starts. The disk of a host is a folder with its address as the name.
 
 use super::{DOCTOR, QUORATE, Site};
 use quorate_process::{TIMEOUT, WORKERS_VARIABLE, draw_workers};
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-const SSH: &str =
-    r#"ssh() { mkdir -p $1; (cd $1; shift 2; "$@"); }; systemctl() { echo restarting; }"#;
 pub const PREPARE: &str = "quorateutl prepare cluster";
 pub const RECOVER: &str = "quorateutl recover cluster --private-key-file backup.key";
 pub const REHEARSE: &str = "quoratectl rehearse --private-key-file backup.key";
@@ -17,6 +15,19 @@ pub struct Hosts {
     processes: BTreeMap<u8, usize>,
     /// Determines the numbers of workers.
     seed: u64,
+}
+
+#[derive(Debug)]
+pub struct Deployed {
+    pub has_succeeded: bool,
+    pub output: String,
+    /// The hosts whose members it has started or restarted, in this order.
+    pub restarts: Vec<u8>,
+}
+
+#[track_caller]
+pub fn assert_has(text: &str, expected: &str) {
+    assert!(text.contains(expected), "expected {expected:?} in: {text}");
 }
 
 pub fn list(hosts: &[u8]) -> String {
@@ -38,8 +49,8 @@ impl Hosts {
     pub fn start(seed: u64, members: &str, exists: impl Fn(u8) -> bool) -> Self {
         let mut all = Self::new(Site::new(), seed);
         let printed = all.site.run(&format!(
-            "quorate backup keygen backup.key >backup.pub
-             {PREPARE} {members} --config-dir . --data-dir data --backup-to $PWD/mount/backup --backup-public-key-file backup.pub"
+            "{PREPARE} {members} --config-dir . --data-dir data --backup-to $PWD/mount/backup --backup-key-file backup.key
+             cp cluster/admin/backup.pub ."
         ));
         all.install(&printed, exists);
         all
@@ -51,11 +62,6 @@ impl Hosts {
 
     pub fn process_id(&self, host: u8) -> u32 {
         self.site.members[self.processes[&host]].id()
-    }
-
-    pub fn has_exited(&mut self, host: u8) -> bool {
-        let process = &mut self.site.members[self.processes[&host]];
-        process.try_wait().expect("the process is ours").is_some()
     }
 
     pub fn stop(&mut self, host: u8) {
@@ -81,9 +87,10 @@ impl Hosts {
         self.processes.insert(host, self.site.members.len());
         self.site.run(&format!(": >$NET.{host}/log"));
         let workers = draw_workers(self.seed, &host.to_string(), self.site.members.len() as u64);
-        let mut shell = self.site.shell(&format!("cd $NET.{host}; exec {QUORATE} 2>log"));
+        let mut shell = self.site.shell(&format!("cd $NET.{host}; exec $OLDPWD/{QUORATE} 2>log"));
         let process = shell.env(WORKERS_VARIABLE, workers.to_string()).spawn();
         self.site.members.push(process.expect("the shell starts"));
+        self.site.run(&format!("echo {} >$NET.{host}/process", self.process_id(host)));
     }
 
     pub fn wait_for_log(&self, host: u8, text: &str) {
@@ -94,40 +101,71 @@ impl Hosts {
         self.site.wait_for(&format!("quoratectl member remove $(quoratectl member list | grep ' m{host},' | cut -d , -f 1)"), "removed from");
     }
 
-    /// Runs a script, and the commands that it prints.
+    /// Runs `quoratectl deploy`, and does the work of systemd meanwhile.
+    #[expect(clippy::disallowed_methods, reason = "the requests are files")]
+    pub fn deploy(&mut self, arguments: &str) -> Deployed {
+        let script =
+            format!("exec quoratectl deploy --start-timeout 90s {arguments} >deployed 2>&1");
+        let mut deploy = self.site.shell(&script).spawn().expect("the shell starts");
+        let mut restarts = Vec::new();
+        let status = loop {
+            if let Some(status) = deploy.try_wait().expect("the process is ours") {
+                break status;
+            }
+            for host in 1..=u8::MAX {
+                let request =
+                    self.site.folder.path().join(format!("{}.{host}/request", self.site.network));
+                if request.exists() {
+                    self.restart(host);
+                    restarts.push(host);
+                    std::fs::remove_file(request).expect("the disk works");
+                }
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        };
+        Deployed {
+            has_succeeded: status.success(),
+            output: self.site.run("cat deployed"),
+            restarts,
+        }
+    }
+
+    /// Runs a script, and the deployment that it prints.
     pub fn follow(&mut self, script: &str) {
         self.install(&self.site.run(script), |_| true);
     }
 
-    /// Runs the printed lines, and repeats those that were refused.
+    /// Runs the printed deployment for some hosts, and repeats it while it is refused.
     pub fn install(&mut self, printed: &str, is_selected: impl Fn(u8) -> bool) {
-        let mut refused = self.try_install(printed, is_selected);
         let started = Instant::now();
-        while !refused.is_empty() {
-            assert!(started.elapsed() < TIMEOUT, "{refused}");
-            refused = self.try_install(&refused, |_| true);
-        }
-    }
-
-    /// Runs each printed line once. Returns those that were refused, with their output.
-    pub fn try_install(&mut self, printed: &str, is_selected: impl Fn(u8) -> bool) -> String {
-        let mut refused = String::new();
-        for line in printed.lines() {
-            let rest = line.split_once(&format!(" ssh {}.", self.site.network));
-            let host = rest.and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
-            let Some(host) = host.filter(|host| is_selected(*host)) else { continue };
-            match self.site.attempt(&format!("set -o pipefail; {SSH}; {line}")) {
-                Ok(output) if output.contains("restarting") => self.restart(host),
-                Err(output) if !output.contains("needs no restart") => {
-                    refused += &format!("{line}\n{output}")
-                }
-                _ => {}
+        loop {
+            let failure = self.try_install(printed, &is_selected);
+            if failure.is_empty() {
+                return;
             }
+            let is_refusal = failure.contains("--force");
+            assert!(is_refusal && started.elapsed() < TIMEOUT, "{failure}");
         }
-        refused
     }
 
-    /// Like [`Hosts::follow`], for a command that may be refused. Returns the refusals.
+    /// Runs the printed deployment once. Returns its output if it fails.
+    pub fn try_install(&mut self, printed: &str, is_selected: impl Fn(u8) -> bool) -> String {
+        let arguments =
+            printed.lines().rev().find_map(|line| line.strip_prefix("  quoratectl deploy "));
+        let arguments = arguments.unwrap_or_else(|| panic!("no deployment in: {printed}"));
+        let folder = arguments.split(' ').next().expect("there is a word");
+        let members = self.site.run(&format!("grep ^members: {folder}/cluster.yml"));
+        let names = members.split([' ', '"']).filter_map(|member| {
+            let (name, address) = member.split_once('=')?;
+            is_selected(address.rsplit('.').next()?.parse().ok()?).then_some(name)
+        });
+        let names = Vec::from_iter(names).join(" ");
+        assert!(!names.is_empty(), "no host is selected in {members}");
+        let deployed = self.deploy(&format!("--wait 2s {arguments} {names}"));
+        if deployed.has_succeeded { String::new() } else { deployed.output }
+    }
+
+    /// Like [`Hosts::follow`], for commands that may fail. Returns the output of the one that has failed.
     pub fn try_follow(&mut self, script: &str) -> String {
         self.site
             .attempt(script)

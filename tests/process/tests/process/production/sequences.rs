@@ -1,7 +1,7 @@
 //! Random sequences of the page's procedures, whose commands are repeated, left out and killed, and of slips.
 
 use super::DOCTOR;
-use super::hosts::{Hosts, PREPARE, RECOVER, REHEARSE, list};
+use super::hosts::{Hosts, PREPARE, RECOVER, REHEARSE, assert_has, list};
 use parking_lot::Mutex;
 use std::time::Duration;
 use testkit::Rng;
@@ -170,8 +170,7 @@ impl Operator {
         self.successors(&self.members.clone());
         if self.rng.one_in(2) {
             let printed = self.prepare();
-            self.hosts.install(&printed, |_| true);
-            self.hosts.wait_for_log(self.members[0], "quorateutl recover");
+            assert_has(&self.hosts.try_install(&printed, |_| true), "quorateutl recover");
         }
         let printed = self.carelessly(&format!("{RECOVER} {}", list(&self.members)));
         for _ in 0..=self.rng.below(2) {

@@ -1,12 +1,7 @@
 //! The refusals and reports after an operator's slips. `sequences.rs` combines the slips, and checks only the data.
 
 use super::DOCTOR;
-use super::hosts::{Hosts, PREPARE, RECOVER, REHEARSE, list};
-
-#[track_caller]
-fn assert_has(text: &str, expected: &str) {
-    assert!(text.contains(expected), "expected {expected:?} in: {text}");
-}
+use super::hosts::{Hosts, PREPARE, RECOVER, REHEARSE, assert_has, list};
 
 #[test]
 fn a_corrected_address_starts_the_cluster_and_later_slips_are_refused() {
@@ -42,23 +37,11 @@ fn a_corrected_address_starts_the_cluster_and_later_slips_are_refused() {
     hosts.site.run(&format!("{PREPARE} {}", list(&[1, 2, 3])));
     hosts.wait_until_well(3);
     assert_has(
-        &hosts.site.attempt("env -i ./quoratectl compare new m1").unwrap_err(),
+        &hosts.site.attempt("env -i ./quoratectl compare new").unwrap_err(),
         "cannot be examined",
     );
     hosts.stop(3);
-    assert_has(
-        &hosts.site.attempt("quoratectl compare cluster m1 --restart --wait 0s").unwrap_err(),
-        "Do not stop m1",
-    );
-
-    // The kernel has no route for TCP to a multicast address.
-    hosts.site.run("quorateutl prepare distant m1=224.0.0.1");
-    let compare = "env -i ./quoratectl compare distant m1";
-    assert_has(&hosts.site.run(&format!("{compare} --restart 2>&1")), "nothing was compared");
-    assert_has(
-        &hosts.site.attempt(&format!("{compare} --only-waiting")).unwrap_err(),
-        "left as it is",
-    );
+    assert_has(&hosts.deploy("cluster m1 --restart --wait 0s").output, "Do not stop m1");
 }
 
 #[test]
@@ -79,8 +62,8 @@ fn a_recovery_is_previewed_and_canceled_and_replaced_data_stays_out() {
     hosts.wait_until_well(1);
     hosts.site.run(&format!("quoratectl put key second; {REHEARSE}"));
     hosts.stop(1);
-    hosts.follow("quorateutl prepare old");
-    hosts.wait_for_log(1, "has old data");
+    assert_has(&hosts.try_follow("quorateutl prepare old"), "that this folder does not know");
+    assert_has(&hosts.deploy("old --force").output, "has old data");
     hosts.follow(&format!("{RECOVER} m2=$NET.2 >/dev/null; {RECOVER} --cancel"));
     hosts.site.wait_for("quoratectl get key", "second");
 
@@ -97,8 +80,11 @@ fn a_recovery_is_previewed_and_canceled_and_replaced_data_stays_out() {
     hosts.follow(&discard);
     hosts.site.wait_for("quoratectl get key", "first");
     hosts.stop(1);
-    hosts.follow("quorateutl prepare recovered");
-    hosts.wait_for_log(1, "has old data");
+    assert_has(
+        &hosts.try_follow("quorateutl prepare recovered"),
+        "has canceled this folder's recovery",
+    );
+    assert_has(&hosts.deploy("recovered --force").output, "has old data");
 }
 
 /// The name selects the data directory, in which the hosts have the writes that the operator has discarded.

@@ -1,7 +1,7 @@
 //! Lost hosts, and the backup beside a new cluster.
 
 use super::DOCTOR;
-use super::hosts::{Hosts, PREPARE, RECOVER, REHEARSE};
+use super::hosts::{Hosts, PREPARE, RECOVER, REHEARSE, assert_has};
 
 #[test]
 fn a_recovery_returns_to_a_moment_on_the_same_hosts_and_is_not_used_twice() {
@@ -16,7 +16,7 @@ fn a_recovery_returns_to_a_moment_on_the_same_hosts_and_is_not_used_twice() {
     assert!(
         hosts.try_install(&printed, |host| host == 1).contains("from before this folder's last")
     );
-    hosts.install(&printed.replace("--restart", "--force"), |host| host == 1);
+    assert_eq!(hosts.deploy("cluster m1 --force --start-timeout 0s").restarts, [1]);
     hosts.wait_for_log(1, "still runs the cluster");
     (2..=3).for_each(|host| hosts.stop(host));
     hosts.install(&printed, |host| host != 1);
@@ -29,8 +29,7 @@ fn a_recovery_returns_to_a_moment_on_the_same_hosts_and_is_not_used_twice() {
     assert!(!hosts.site.run("quorate backup list mount/backup").contains("not encrypted"));
 
     hosts.lose(&[1, 2, 3]);
-    hosts.follow(PREPARE);
-    hosts.wait_for_log(1, "the backup has later changes");
+    assert_has(&hosts.try_follow(PREPARE), "the backup has later changes");
 }
 
 #[test]
@@ -38,8 +37,7 @@ fn an_empty_cluster_does_not_hide_its_backup() {
     let mut hosts = Hosts::first_day(&[1]);
     hosts.site.run(&format!("quoratectl put key old; {REHEARSE}"));
     hosts.lose(&[1]);
-    hosts.follow(PREPARE);
-    hosts.wait_for_log(1, "quorateutl recover");
+    assert_has(&hosts.try_follow(PREPARE), "quorateutl recover");
 
     // The new cluster has the same id, and passes the revision of the backup before it can read it.
     hosts.site.run("mv mount disk; touch mount; find disk -type f -printf '%P\n' | sort >objects");
@@ -122,9 +120,9 @@ fn the_doctor_and_the_log_name_mistakes_in_a_prepared_member() {
         .attempt("cd $NET.1; quorate --config-file quorate.yml --force-new-cluster")
         .unwrap_err();
     assert!(log.contains("add `force-new-cluster: true` to quorate.yml"), "{log}");
-    hosts.site.run("echo 'backup-too: x' >>$NET.1/quorate.yml");
+    hosts.site.run("echo 'max-txn-op: 1' >>$NET.1/quorate.yml");
     hosts.restart(1);
-    hosts.site.wait_for(DOCTOR, "backup-too (did you mean backup-to?)");
+    hosts.site.wait_for(DOCTOR, "max-txn-op (did you mean max-txn-ops?)");
     let report = hosts.site.attempt(&format!("quoratectl auth disable; {DOCTOR}")).unwrap_err();
     assert!(
         report.contains("PROBLEM  Authentication is disabled") && report.contains("cluster.yml"),
