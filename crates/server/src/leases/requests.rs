@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 
 impl Server {
     /// Starts to record which keys the revocation of a lease deletes, for the audit log. This must be called before the
-    /// revocation is proposed, and requires [`crate::Config::audit_leases`].
+    /// revocation is proposed, and requires [`crate::config::RequestConfig::audit_leases`].
     #[must_use]
     pub fn record_revocation(&self, id: i64) -> Revocation {
         self.shared.lease_audit.record(id)

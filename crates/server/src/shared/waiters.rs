@@ -30,7 +30,7 @@ pub struct Outcome {
     pub took: Duration,
     /// The encoded `InternalRaftRequest`. Empty for reads and membership changes.
     pub data: Bytes,
-    /// The time in each stage, if the request was applied and took longer than [`crate::Config::warning_request`].
+    /// The time in each stage, if the request was applied and took longer than [`crate::config::RequestConfig::warning_request`].
     pub stages: Option<Box<StageTimes>>,
 }
 
