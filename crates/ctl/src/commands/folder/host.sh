@@ -68,13 +68,14 @@ property() {
 }
 
 read_unit() {
-    unit=$(systemctl show quorate --property=LoadState,ActiveState,MainPID,UnitFileState,NeedDaemonReload)
+    unit=$(systemctl show quorate --property=LoadState,ActiveState,MainPID,UnitFileState)
 }
 
 # Does not wait, because a member without a quorum would never become ready.
 restart() {
     read_unit || return
-    [ "$(property NeedDaemonReload)" != yes ] || systemctl daemon-reload || return
+    # systemd does not notice a new drop-in by itself.
+    systemctl daemon-reload || return
     [ "$(property UnitFileState)" != disabled ] || systemctl enable --quiet quorate || return
     [ "$(property ActiveState)" != failed ] || systemctl reset-failed quorate || return
     systemctl restart --no-block quorate && rm -f -- "$marker"
