@@ -88,6 +88,24 @@ mod tests {
     }
 
     #[test]
+    fn an_object_that_is_encrypted_for_its_name_keeps_that_name() {
+        for (provider, is_bound) in [("aescbc:v1", false), ("aesgcm:v1", true), ("kms:v2", true)] {
+            let test_server = TestServer::start();
+            test_server.server.put("/one/a", "plain");
+            test_server.server.put("/one/b", &format!("k8s:enc:{provider}:key:..."));
+            let export = test_server.succeed(&["export"], "");
+            let import = |prefix| {
+                test_server.run(&["import", "--prefix=/one/", "--dest-prefix", prefix], &export)
+            };
+            assert_eq!(import("/one/").code, 0, "{provider}");
+            let renamed = import("/two/");
+            assert_eq!(renamed.errors.contains("line 2: Kubernetes has"), is_bound, "{renamed:?}");
+            let copies = test_server.succeed(&["get", "/two/", "--prefix"], "");
+            assert_eq!(copies.is_empty(), is_bound, "{provider}");
+        }
+    }
+
+    #[test]
     fn an_undo_reports_that_it_could_not_check_the_objects() {
         let test_server = TestServer::start();
         let changes = vec![KeyEntry { key: "a".into(), ..KeyEntry::default() }];

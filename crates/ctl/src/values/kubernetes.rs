@@ -50,6 +50,13 @@ pub(crate) fn encryption_key(value: &[u8]) -> Option<String> {
     })
 }
 
+/// Returns true if the API server can decrypt a value only under the key at which it has written it. These providers
+/// authenticate the name of the key.
+pub(crate) fn is_bound_to_its_key(value: &[u8]) -> bool {
+    let rest = value.strip_prefix(ENCRYPTED).unwrap_or_default();
+    rest.starts_with(b"aesgcm:") || rest.starts_with(b"kms:")
+}
+
 /// Returns the field `keyID` of the message `EncryptedObject`, in which version 2 of the KMS provider stores an object.
 fn kms_key_id(message: &[u8]) -> Option<&[u8]> {
     Wire::Bytes(message).field(2)?.bytes()

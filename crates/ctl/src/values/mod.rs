@@ -8,7 +8,7 @@ mod stored_form;
 mod tests;
 mod yaml;
 
-pub(crate) use kubernetes::{Decoder, encryption_key};
+pub(crate) use kubernetes::{Decoder, encryption_key, is_bound_to_its_key};
 
 use crate::Call;
 use crate::key_text::key_text;

@@ -4,6 +4,7 @@ use super::{Entry, LineCounter, Parser, without_position};
 use crate::Exit;
 use crate::key_text::key_text;
 use crate::progress::Progress;
+use crate::values::is_bound_to_its_key;
 use serde_core::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde_json::{Deserializer, Map, Value};
 use std::cell::Cell;
@@ -17,6 +18,8 @@ pub(super) struct Checked {
     /// Sorted by their keys, which differ.
     pub items: Vec<Item>,
     pub has_consul_keys: bool,
+    /// The first line with an object that Kubernetes cannot decrypt under another key.
+    pub bound_object: Option<usize>,
     /// The lease and the value of each item.
     values: BufWriter<File>,
 }
@@ -48,7 +51,8 @@ impl Checked {
         progress: &mut Progress,
     ) -> Result<Self, Exit> {
         let values = BufWriter::new(tempfile::tempfile().map_err(file_error)?);
-        let checked = Self { items: Vec::new(), has_consul_keys: false, values };
+        let checked =
+            Self { items: Vec::new(), has_consul_keys: false, bound_object: None, values };
         let line = Cell::new(1);
         let mut json = Deserializer::from_reader(LineCounter { input, line: &line });
         let mut reader = Reader {
@@ -144,6 +148,9 @@ impl Reader<'_> {
             self.has_value |= value.is_some();
             self.lacks_value |= value.is_none();
             let value = value.unwrap_or_default();
+            if is_bound_to_its_key(&value) {
+                self.checked.bound_object.get_or_insert(line);
+            }
             self.checked.items.push(Item {
                 key: key.strip_prefix(self.prefix).ok_or_else(outside)?.into(),
                 line: line.try_into().unwrap_or(u32::MAX),

@@ -91,6 +91,11 @@ pub(super) async fn run(
     parser: Parser,
 ) -> Result<String, Exit> {
     let input = Checked::read(input, parser, options.prefix.as_bytes(), &mut import.progress)?;
+    if let Some(line) = input.bound_object.filter(|_| options.destination != options.prefix) {
+        let reason = "Kubernetes has encrypted this object for the name of its key, and cannot decrypt it under another \
+                      prefix. Keep the prefix, or copy the objects through the API servers";
+        return Err(invalid(line, reason));
+    }
     import.has_consul_keys = input.has_consul_keys;
     let mut work = Reconciler {
         import,
