@@ -1,5 +1,6 @@
 //! `quorate restore`: creates a data directory for a new cluster from a snapshot file or a continuous backup, or a snapshot
-//! file from a continuous backup. For a file, the flags, defaults and checks are those of `etcdutl snapshot restore`.
+//! file from a continuous backup. For a file, the flags and checks are those of `etcdutl snapshot restore`, but
+//! the revision is raised by default.
 
 mod continuous;
 
@@ -7,7 +8,9 @@ use crate::print_to_stderr;
 use crate::progress::Printer;
 use ctl::backups::{self, Selection, reject_flags};
 use ctl::{Call, Command, Exit, Flag, path};
-use server::offline::{Restore, RestoredMember, clean_up_on_signals, has_raised_revision, restore};
+use server::offline::{
+    Restore, RestoredMember, clean_up_on_signals, default_bump, has_raised_revision, restore,
+};
 use std::path::PathBuf;
 
 pub static RESTORE: Command = Command::leaf(
@@ -17,7 +20,9 @@ pub static RESTORE: Command = Command::leaf(
     "Creates the data directory of a new cluster's member from a backup",
 )
 .details(
-    "For several members, run the command once for each member, with the same file or --point, and the same\n\
+    "The revision continues a billion higher, without the history, so that watchers read all keys again.\n\
+     --bump-revision 0 keeps both.\n\n\
+     For several members, run the command once for each member, with the same file or --point, and the same\n\
      --initial-cluster. For a cluster from `quorateutl prepare`, use `quorateutl recover` instead.",
 )
 .examples(&["restore backup.db --data-dir /var/lib/quorate # a cluster with one member",
@@ -55,10 +60,10 @@ fn run(call: &mut Call) -> Result<(), Exit> {
         print_to_stderr(&format!("{warning}\n"));
         return Ok(());
     }
-    let bump_revision = call.number("bump-revision").cast_unsigned();
     let (name, has_wal_dir) = (call.text("name").to_owned(), wal_dir.is_some());
     let data_dir = data_dir.map_or_else(|| format!("{name}.etcd").into(), PathBuf::from);
     let snapshot = call.args.first().map(|word| path(word)).unwrap_or_default();
+    let bump_revision = utl::chosen_bump(call).unwrap_or_else(|| default_bump(&snapshot));
     let options = Restore {
         snapshot: &snapshot,
         data_dir: data_dir.clone(),
@@ -92,7 +97,7 @@ fn run(call: &mut Call) -> Result<(), Exit> {
 
 fn restore_snapshot(call: &Call, options: &Restore<'_>) -> Result<RestoredMember, Exit> {
     reject_flags(call, &["to-time", "to-revision", "dry-run", "point"], "requires --from")?;
-    if call.switch("mark-compacted") != (options.bump_revision > 0) {
+    if utl::chosen_bump(call).is_some_and(|bump| (bump > 0) != call.switch("mark-compacted")) {
         return Err(Exit::error("--bump-revision and --mark-compacted must be set together"));
     }
     clean_up_on_signals().map_err(|error| Exit::from_error(&error))?;

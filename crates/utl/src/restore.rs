@@ -6,8 +6,8 @@ use cli::{Call, Exit, path};
 use member::InitialCluster;
 use server::Layout;
 use server::offline::{
-    Progress, ProgressFilter, Restore, RestoredMember, clean_up_on_signals, has_raised_revision,
-    restore as restore_member,
+    Progress, ProgressFilter, Restore, RestoredMember, clean_up_on_signals, default_bump,
+    has_raised_revision, restore as restore_member,
 };
 
 /// Returns a callback that logs the progress of a long operation. [`ProgressFilter`] selects the
@@ -38,11 +38,16 @@ pub(crate) fn restore(call: &mut Call) -> Result<(), Exit> {
         false => Ok(()),
     });
     opened.map_err(|error| system_call_error("open", &snapshot, &error))?;
-    let bump = u64::try_from(call.number("bump-revision")).unwrap_or_default();
-    if (bump > 0) != call.switch("mark-compacted") {
-        // Compat: etcd's text. It misnames `--bump-revision`, and is the same whichever of the two flags is missing.
-        return Err(Exit::bad_args("--mark-compacted required if --revision-bump > 0"));
-    }
+    let bump = match chosen_bump(call) {
+        Some(bump) if (bump > 0) != call.switch("mark-compacted") => {
+            // Compat: etcd's text. It misnames `--bump-revision`, and is the same whichever of the two flags is missing.
+            return Err(Exit::bad_args("--mark-compacted required if --revision-bump > 0"));
+        }
+        Some(bump) => bump,
+        // Compat: the result must equal etcd's, because a script can restore some hosts with etcd's own tool.
+        None if cli::command::is_etcd_program(call.program) => 0,
+        None => default_bump(&snapshot),
+    };
     let name = call.text("name").to_owned();
     let cluster = call.text("initial-cluster").to_owned();
     let urls = call.text("initial-advertise-peer-urls").to_owned();
@@ -90,6 +95,13 @@ pub(crate) fn restore(call: &mut Call) -> Result<(), Exit> {
     Ok(())
 }
 
+/// Returns the value of `--bump-revision`, or `None` if neither it nor `--mark-compacted` is set.
+#[must_use]
+pub fn chosen_bump(call: &Call) -> Option<u64> {
+    (call.is_set("bump-revision") || call.is_set("mark-compacted"))
+        .then(|| call.number("bump-revision").cast_unsigned())
+}
+
 fn data_dir(call: &Call) -> String {
     match call.text("data-dir") {
         "" => format!("{}.etcd", call.text("name")),
@@ -106,7 +118,7 @@ pub fn skipped_restore_warning(call: &Call) -> Option<String> {
         .then(|| format!("nothing was restored, because {dir} already has a member's data"))
 }
 
-/// The warning of a restore without `--bump-revision`, which `quorate restore` prints too.
+/// The warning of a restore that keeps the revision, which `quorate restore` prints too.
 pub const NO_BUMP_WARNING: &str = "clients that resume a watch from before the restore can miss changes: restart \
     them, or restore with --bump-revision 1000000000 --mark-compacted";
 

@@ -169,7 +169,12 @@ pub const RESTORE_FLAGS: &[Flag] = &[
         "succeeds without a change if the directory has a member's data",
     ),
     Flag::new("initial-memory-map-size", Kind::Uint, "10737418240", "has no effect"),
-    Flag::new("bump-revision", Kind::Uint, "0", "number to add to the revision"),
+    Flag::new(
+        "bump-revision",
+        Kind::Uint,
+        "0",
+        "number to add to the revision; without this flag, only the names of etcd's tools add none",
+    ),
     Flag::switch(
         "mark-compacted",
         "makes watchers read all keys again; required with --bump-revision",

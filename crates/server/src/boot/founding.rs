@@ -104,7 +104,7 @@ impl Founding {
             initial_cluster_token: config.bootstrap.initial_cluster_token.clone(),
             initial_advertise_peer_urls: &config.advertise_peer_urls.join(","),
             skip_hash_check: false,
-            bump_revision: 0,
+            bump_revision: offline::default_bump(snapshot),
         };
         let mut filter = ProgressFilter::default();
         let restored = offline::restore(&restore, &mut |progress| {

@@ -124,6 +124,13 @@ pub fn has_raised_revision(path: &Path) -> bool {
         && compact_revision(path).is_ok_and(|revision| revision > backup::REVISION_MARGIN)
 }
 
+/// Returns the number that a restore adds to the revision, unless the operator chooses one. It depends only on the file,
+/// so that all members agree.
+#[must_use]
+pub fn default_bump(path: &Path) -> u64 {
+    if has_raised_revision(path) { 0 } else { backup::REVISION_MARGIN.cast_unsigned() }
+}
+
 /// Returns true if a snapshot was made at or after this revision of its cluster.
 pub(crate) fn covers_revision(path: &Path, revision: i64) -> Result<bool, Fatal> {
     let compacted = compact_revision(path)?;

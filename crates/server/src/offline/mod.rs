@@ -23,7 +23,9 @@ pub use export::{Export, Exported, export};
 // Returns a message for the user if a file is obviously not a database.
 pub use file_kind::not_a_database;
 pub(crate) use initial_snapshot::covers_revision;
-pub use initial_snapshot::{create_snapshot_file, has_raised_revision, write_initial_snapshot};
+pub use initial_snapshot::{
+    create_snapshot_file, default_bump, has_raised_revision, write_initial_snapshot,
+};
 pub use member::Version;
 pub use restore::restore_replayed;
 #[cfg(any(test, feature = "stages"))]

@@ -67,9 +67,8 @@ spec:
         - --private-key-file=/etc/quorate/backup/backup.key
         {{- end }}
       {{- else }}
-      command: [/usr/local/bin/etcdutl]
+      command: [/usr/local/bin/etcd]
       args:
-        - snapshot
         - restore
         - /backups/{{ .Values.restore.file }}
       {{- end }}

@@ -1,4 +1,4 @@
-//! The operator is warned about a restore that does not have the intended effect.
+//! A restore raises the revision, and the operator is warned if it does not have the intended effect.
 
 use quorate_process::{Options, Server, fill, subject};
 use std::fs;
@@ -26,15 +26,39 @@ async fn server_with_backup() -> Option<Server> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_without_a_bump_warns_about_watches() {
+async fn only_the_names_of_etcd_and_an_explicit_flag_keep_the_revision() {
     let Some(server) = server_with_backup().await else { return };
-    for (dir, command) in [("a", "quorate restore"), ("b", "etcdutl snapshot restore")] {
+    for (dir, (command, raises)) in (0..).zip([
+        ("quorate restore", true),
+        ("quorateutl snapshot restore", true),
+        ("quoratectl snapshot restore", true),
+        ("etcdutl snapshot restore", false),
+        ("etcdctl snapshot restore", false),
+    ]) {
         let line = format!("{command} backup --data-dir={dir}");
-        let errors = run(&server, &line);
-        assert!(errors.contains("miss changes") && errors.contains("--bump-revision"), "{errors}");
-        let errors = run(&server, &format!("{line}-bumped --bump-revision=9 --mark-compacted"));
-        assert!(!errors.contains("miss changes"), "{errors}");
+        for (flags, revision) in [
+            ("", if raises { 1_000_000_002 } else { 2 }),
+            ("-kept --bump-revision=0", 2),
+            ("-chosen --bump-revision=9 --mark-compacted", 11),
+        ] {
+            let errors = run(&server, &format!("{line}{flags}"));
+            assert_eq!(errors.contains("miss changes"), revision == 2, "{line}{flags}: {errors}");
+            let texts = [format!("revision {revision},"), format!("\"revision\": {revision}}}")];
+            assert!(texts.iter().any(|text| errors.contains(text)), "{line}{flags}: {errors}");
+        }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_revisions_that_an_initial_snapshot_lacks_are_compacted() {
+    let Some(old) = server_with_backup().await else { return };
+    let flag = format!("--initial-snapshot={}", old.folder().join("backup").display());
+    let options = Options::without_sync().flag("--initial-cluster-state=auto").flag(&flag);
+    let new = Server::start(&subject(), options);
+    let mut get = Command::new(subject().path);
+    get.arg0("etcdctl").arg(format!("--endpoints={}", new.client_address()));
+    let output = get.args(["get", "key", "--rev=100"]).output().expect("the program starts");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("has been compacted"), "{output:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
