@@ -21,7 +21,7 @@ pub static RESTORE: Command = Command::leaf(
 )
 .details(
     "The revision continues a billion higher, without the history, so that watchers read all keys again.\n\
-     --bump-revision 0 keeps both.\n\n\
+     --bump-revision 0 keeps both. A second restore of the same file needs a larger --bump-revision.\n\n\
      For several members, run the command once for each member, with the same file or --point, and the same\n\
      --initial-cluster. For a cluster from `quorateutl prepare`, use `quorateutl recover` instead.",
 )

@@ -425,7 +425,11 @@ fn is_removed_flag_with_default(key_path: &str, value: &Value) -> bool {
 fn convert(kind: Kind, key_path: &str, value: Value) -> Result<Value, FlagError> {
     let has_items = matches!(kind, Kind::Urls | Kind::Gates | Kind::Choices(_))
         || COMMA_SEPARATED_KEYS.contains(&key_path);
-    let unquoted = |text: &str| scalar(text.trim(), ScalarStyle::Plain, None).ok();
+    let unquoted = |text: &str| {
+        // Without quotes, `0150` is octal. With them, that is uncertain.
+        let may_be_octal = matches!(text.trim().as_bytes(), [b'0', b'0'..=b'9', ..]);
+        scalar(text.trim(), ScalarStyle::Plain, None).ok().filter(|_| !may_be_octal)
+    };
     let converted = match (kind, &value) {
         (_, Value::List(items)) if has_items => {
             Some(Value::Text(text_list(key_path, items.clone())?.join(",")))

@@ -294,6 +294,7 @@ fn each_wrong_type_has_a_suggestion() {
         ("grpc-keepalive-interval: 5 secs", "write a duration such as 5s, 1h30m or 1d"),
         ("grpc-keepalive-interval: '5'", "write a duration"),
         ("max-wals: 5s", "write a whole number that is not negative"),
+        ("max-wals: '010'", "write a whole number"),
         ("quota-backend-bytes: ''", "write a whole number;"),
         ("force-new-cluster: maybe", "write true or false"),
         ("force-new-cluster: ''", "write true or false"),

@@ -418,7 +418,8 @@ impl Start<'_> {
             }
             Exit::OtherHistory(peer) => format!(
                 "member {id:x} has a different history than the cluster of its peer {peer:x}, although the ids are \
-                 equal: one of them was restored, rolled back, created again or forced to a new cluster. The files in \
+                 equal: one of them was restored, rolled back, created again or forced to a new cluster. After a \
+                 restore, repeat it with the same file, tool and --bump-revision for all members. The files in \
                  {dir} are kept, and may have writes that the cluster lacks: first save them with `quorate export`. To let this \
                  member join the cluster, {replace}. To continue with its data instead, stop the other members, and \
                  start it with --force-new-cluster"
