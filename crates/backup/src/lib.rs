@@ -40,9 +40,9 @@ pub use plan::Goal;
 pub use replay::{Replayed, replay};
 pub use select::{Request, locate};
 pub use summary::{Summary, owner};
-#[cfg(feature = "s3")]
-pub use target::portable_variables;
 pub use target::{Folder, Notify, Patient, Target, open};
+#[cfg(feature = "s3")]
+pub use target::{bucket_refusal, portable_variables};
 pub use verify::verify;
 pub use writer::{Job, Source, Step, Writer};
 

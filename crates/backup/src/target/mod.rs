@@ -9,7 +9,7 @@ pub use folder::Folder;
 pub(crate) use folder::UNFINISHED_SUFFIX;
 pub use patient::Patient;
 #[cfg(feature = "s3")]
-pub use s3::portable_variables;
+pub use s3::{bucket_refusal, portable_variables};
 
 use crate::{Error, Result};
 use bytes::Bytes;

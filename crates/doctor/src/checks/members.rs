@@ -294,7 +294,7 @@ pub(super) fn client_ports(checks: &mut Checks<'_>) {
                     format!("Clients cannot open a TLS connection to {}.", member.name()),
                 )
                 .evidence(error)
-                .remedy(cluster.if_prepared("It signs its own certificate. Correct its clock, and run `quoratectl deploy <folder>`.", "Correct its --cert-file or its --trusted-ca-file."));
+                .remedy(cluster.if_prepared("It signs its own certificate. Correct its clock. If it has an old cluster key, stop it, and run `quoratectl deploy <folder>`.", "Correct its --cert-file or its --trusted-ca-file."));
         } else if member.observation.as_ref().is_ok_and(|found| found.url.is_empty()) {
             checks
                 .advice("client-port", format!("{} works, but was only reached through a peer.", member.name()))

@@ -13,11 +13,14 @@ use std::collections::BTreeSet;
 /// Each recovery continues above this revision.
 const RECOVERED_REVISION: i64 = 1_000_000_000;
 
+/// The quota of a member without the setting, or with the value 0.
+const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+
+const RENAME: &str = "Give `quorateutl prepare <folder>` the right names and addresses. To replace this member, stop it first.";
+const MOVE: &str = "Give `quorateutl prepare <folder>` the right addresses. To move the member, first remove it with `quoratectl member remove`, and disable its service.";
 const ROLL_OUT: &str = "Run `quorateutl prepare <folder>`, and `quoratectl deploy <folder>`.";
 const STOP_OR_CANCEL: &str = "To replace that data, stop all members first. To keep it, run `quorateutl recover <folder> --cancel`.";
 const USE_NEWEST: &str = "Use the newest copy of the folder, or rebuild it: see \"The folder is lost\" in docs/production.md.";
-const NAME_ALL: &str =
-    "Run `quorateutl prepare <folder>` with all members and their right addresses.";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -142,6 +145,7 @@ impl<'a> Comparison<'a> {
             all.iter_mut().for_each(|difference| difference.member = None);
         }
         if all.iter().all(|difference| difference.kind != Kind::OtherCluster) {
+            all.extend(self.running().filter_map(|(host, running)| of_quota(host, running)));
             all.extend(self.of_members());
         }
         all.extend((!self.folder.is_prepared).then(|| {
@@ -227,7 +231,7 @@ impl<'a> Comparison<'a> {
         let key =
             ["name", "data-dir", "wal-dir"].into_iter().find(differs).filter(|_| has_joined)?;
         let (text, remedy) = match key {
-            "name" => (format!("Another member runs at the address of {name}."), NAME_ALL),
+            "name" => (format!("Another member runs at the address of {name}."), RENAME),
             _ => (
                 format!("{name} would restart without its data."),
                 "Stop this member, move its data, and deploy only this host.",
@@ -253,7 +257,7 @@ impl<'a> Comparison<'a> {
                 let remedy = match is_alone {
                     true => {
                         "Check the address, and use the newest copy of the folder. If the hosts have missed `cluster-key add`, run \
-                             `cluster-key switch --back` and `prepare`. With another CA for clients, set ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY."
+                             `cluster-key switch --back` and `prepare`; after `finish`, see \"The folder is lost\" in docs/production.md. With another CA for clients, set ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY."
                     }
                     false => {
                         "Check the address. If this host has missed a round of the key's replacement, stop its member, and deploy again."
@@ -318,7 +322,7 @@ impl<'a> Comparison<'a> {
                 USE_NEWEST,
             )
         } else if differs("name") {
-            (format!("Another member runs at the address of {name}."), NAME_ALL)
+            (format!("Another member runs at the address of {name}."), RENAME)
         } else if self.running().any(|(_, other)| {
             other.status.header.unwrap_or_default().cluster_id != header.cluster_id
                 && other.settings.get(TOKEN_SETTING) == running.settings.get(TOKEN_SETTING)
@@ -436,7 +440,7 @@ impl<'a> Comparison<'a> {
             let text = format!("The cluster has a member {name}, which the folder does not list.");
             all.push(match self.folder.hosts.iter().find(|host| host.name == *name) {
                 Some(host) if matches!(self.state(url), State::Running(_)) => {
-                    Difference::new(Kind::Harmful, format!("{name} runs at another address than the folder has."), evidence, NAME_ALL).of(host)
+                    Difference::new(Kind::Harmful, format!("{name} runs at another address than the folder has."), evidence, MOVE).of(host)
                 }
                 _ if self.folder.journal.has(Journal::HOST, url) => {
                     let remedy = "Give `quorateutl prepare <folder>` all members, or remove this one with `quoratectl member remove <id>`.";
@@ -450,4 +454,21 @@ impl<'a> Comparison<'a> {
         }
         all
     }
+}
+
+/// Prevents a lower quota that the store already exceeds. The member would start, and the cluster would reject all writes.
+fn of_quota(host: &Host, running: &Running) -> Option<Difference> {
+    let setting = host.config.text("quota-backend-bytes").unwrap_or_else(|| "0".to_owned());
+    let quota = match setting.parse::<bytesize::ByteSize>().ok()?.as_u64() {
+        0 => DEFAULT_QUOTA_BYTES,
+        bytes => bytes,
+    };
+    let (size, present) = (running.status.db_size, running.status.db_size_quota);
+    (quota.cast_signed() < present.min(size)).then(|| {
+        let text =
+            format!("The store of {} exceeds its new quota, so all writes would fail.", host.name);
+        let evidence = format!("it has {size} bytes, and the quota would be {quota}");
+        let remedy = "Correct quota-backend-bytes in cluster.yml, or first shrink the store.";
+        Difference::new(Kind::Harmful, text, evidence, remedy).of(host)
+    })
 }

@@ -153,3 +153,20 @@ fn the_files_of_a_host_show_an_outdated_folder() {
         assert_eq!(kind_of_files(&folder, &installed, true), if_joined, "{installed}");
     }
 }
+
+#[test]
+fn a_quota_does_not_fall_below_the_size_of_the_store() {
+    const GIB: i64 = 1 << 30;
+    for (setting, present_quota, expected) in [
+        ("quota-backend-bytes: 4GiB", 8 * GIB, None),
+        ("quota-backend-bytes: 858993459", 8 * GIB, Some(Kind::Harmful)),
+        ("", 8 * GIB, Some(Kind::Harmful)),
+        ("", 2 * GIB, None),
+    ] {
+        let mut folder = folder(&[("a", "")]);
+        folder.hosts[0].config = Settings::parse(setting, "".as_ref()).unwrap();
+        let State::Running(mut member) = running("a", "") else { unreachable!() };
+        (member.status.db_size, member.status.db_size_quota) = (3 * GIB, present_quota);
+        assert_eq!(kind(&folder, "a", State::Running(member)), expected, "{setting}");
+    }
+}

@@ -92,10 +92,16 @@ impl Bucket {
     }
 
     fn page(&self, options: PaginatedListOptions) -> Result<PaginatedListResult> {
+        self.request_page(options).map_err(|failure| self.error(failure))
+    }
+
+    fn request_page(
+        &self,
+        options: PaginatedListOptions,
+    ) -> std::result::Result<PaginatedListResult, Failure> {
         let prefix = format!("{}/", self.prefix);
         let prefix = Some(&*prefix).filter(|prefix| *prefix != "/");
         self.send(self.with_checksums.list_paginated(prefix, options))
-            .map_err(|failure| self.error(failure))
     }
 
     fn send<T>(
@@ -210,6 +216,14 @@ impl Target for Bucket {
 /// Returns the variables with which a service on another machine reaches the bucket as this process does.
 pub fn portable_variables() -> Result<std::collections::BTreeMap<String, String>> {
     Variables::of_process().into_portable()
+}
+
+/// Lists one object of `s3://bucket/prefix`. Returns the reason if the server refuses that, and nothing if it is silent.
+pub fn bucket_refusal(location: &str) -> Option<String> {
+    let bucket = Bucket::new(location.split_once("://")?.1, |_| ()).ok()?;
+    let one = PaginatedListOptions { max_keys: Some(1), ..PaginatedListOptions::default() };
+    let failure = bucket.request_page(one).err()?;
+    (failure.status.is_some() && !failure.is_transient).then_some(failure.text)
 }
 
 #[cfg(test)]

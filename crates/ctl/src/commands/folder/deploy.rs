@@ -15,11 +15,13 @@ use super::quorum::Restart;
 use super::readiness::{self, Failure};
 use super::remote::{Activity, Remote, Status};
 use super::{accesses, describe};
+use crate::key_text::message_text;
 use crate::{Call, Exit, path};
 use client::Config;
 use doctor::Access;
-use doctor::folder::{ADMIN, Comparison, Difference, Folder, Journal, KEY_FILE};
+use doctor::folder::{ADMIN, Comparison, Difference, Folder, Journal, KEY_FILE, Settings};
 use go::shell_word;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -188,6 +190,7 @@ impl<'a> Deployment<'a> {
             (remote.host, remote.installed.as_ref(), status.activity.has_joined())
         });
         self.check(&comparison.of_files(hosts), &self.selected).map_err(refuse)?;
+        self.check_bucket(!bucket.is_empty()).await.map_err(refuse)?;
         let mut steps = Vec::new();
         for &index in &self.selected {
             let remote = &mut self.remotes[index];
@@ -200,6 +203,32 @@ impl<'a> Deployment<'a> {
             );
         }
         Ok(steps)
+    }
+
+    /// A member with data serves although its backup fails, so no restart would reveal a wrong bucket or secret.
+    async fn check_bucket(&self, copies_credentials: bool) -> Result<(), String> {
+        if self.is_forced || backup::portable_variables().is_err() {
+            return Ok(());
+        }
+        let target = |config: &Settings| config.text("backup-to");
+        let remotes = self.selected.iter().map(|index| &self.remotes[*index]);
+        let changed = remotes.filter(|Remote { host, installed, .. }| {
+            let earlier = installed.as_ref().and_then(|own| target(&own.config));
+            host.has_bucket() && (copies_credentials || earlier != target(&host.config))
+        });
+        for location in
+            BTreeSet::from_iter(changed.filter_map(|remote| target(&remote.host.config)))
+        {
+            let refusal = tokio::task::spawn_blocking(move || backup::bucket_refusal(&location));
+            if let Ok(Some(reason)) = refusal.await {
+                return Err(format!(
+                    "The bucket cannot be listed with your credentials, so the backup would fail.\n  Evidence: {}\n  \
+                     Check backup-to in cluster.yml, and your variables AWS_*.\n",
+                    message_text(&reason)
+                ));
+            }
+        }
+        Ok(())
     }
 
     async fn execute(&mut self, call: &mut Call, step: &Step) -> Result<(), Exit> {
@@ -276,12 +305,18 @@ impl<'a> Deployment<'a> {
 
     /// Waits until members serve, and returns those that need hosts which this command does not start.
     async fn wait(&mut self, call: &mut Call, indexes: &[usize]) -> Result<Vec<usize>, Exit> {
-        readiness::wait(call, &mut self.remotes, indexes).await?.map_err(|Failure { index, text }| {
-            Exit::error(format!(
-                "{text}No further member was stopped. Correct the cause, and run the same command again.{}",
-                self.without(&[index])
-            ))
-        })
+        let Failure { index, text, lacks_quorum } =
+            match readiness::wait(call, &mut self.remotes, indexes).await? {
+                Ok(waiting) => return Ok(waiting),
+                Err(failure) => failure,
+            };
+        let advice = match lacks_quorum {
+            true => "\nNo member serves. If most have lost their data, see \"The quorum is lost\" in docs/recovery.md".to_owned(),
+            false => self.without(&[index]),
+        };
+        Err(Exit::error(format!(
+            "{text}No further member was stopped. Correct the cause, and run the same command again.{advice}"
+        )))
     }
 
     async fn finish(&mut self, call: &mut Call) -> Result<(), Exit> {

@@ -58,6 +58,8 @@ impl Watch {
 pub(super) struct Failure {
     pub index: usize,
     pub text: String,
+    /// Whether no member serves, although one with data runs.
+    pub lacks_quorum: bool,
 }
 
 /// Waits until the members at `indexes` serve. Returns those that cannot, because too few of the others run.
@@ -118,8 +120,19 @@ pub(super) async fn wait(
 
 async fn failure(remotes: &mut [Remote<'_>], index: usize, reason: &str) -> Failure {
     let log = remotes[index].log().await;
+    let activities = activities(remotes).await;
+    let lacks_quorum = activities.contains(&Activity::Unready)
+        && !activities.iter().any(|activity| activity.may_serve());
     let name = &remotes[index].host.name;
-    Failure { index, text: format!("{name} {reason}. The end of its log:\n{log}") }
+    Failure { index, text: format!("{name} {reason}. The end of its log:\n{log}"), lacks_quorum }
+}
+
+async fn activities(remotes: &mut [Remote<'_>]) -> Vec<Activity> {
+    let mut all = Vec::new();
+    for remote in remotes {
+        all.push(remote.activity().await);
+    }
+    all
 }
 
 /// Returns true if the members at `indexes` run, but cannot serve before further members start.
@@ -127,10 +140,7 @@ async fn lack_peers(remotes: &mut [Remote<'_>], indexes: &[usize]) -> bool {
     if indexes.len() == remotes.len() {
         return false;
     }
-    let mut activities = Vec::new();
-    for remote in &mut *remotes {
-        activities.push(remote.activity().await);
-    }
+    let activities = activities(remotes).await;
     let is_absent = |activity: &Activity| matches!(activity, Activity::Stopped | Activity::Unknown);
     let absent = activities.iter().filter(|activity| is_absent(activity)).count();
     // Members without data need all others to create a cluster. Members with data need a majority.

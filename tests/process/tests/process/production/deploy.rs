@@ -2,6 +2,10 @@
 
 use super::Site;
 use super::hosts::{Hosts, PREPARE, RECOVER, REHEARSE, assert_has, list};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 
 const BAD_SETTING: &str = "echo 'audit-log: /dev/null/audit.log' >>cluster/cluster.yml";
 const REPAIR: &str = "sed -i /^audit-log/d cluster/cluster.yml";
@@ -257,11 +261,27 @@ fn a_recovery_that_is_canceled_by_hand_brings_back_no_replaced_data() {
     fails(&mut hosts, "cluster --force", &[1], "has old data");
 }
 
+/// Starts a server that responds to each request with an empty listing. Returns its URL, and the status of its responses.
+fn bucket() -> (String, Arc<AtomicU16>) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let url = format!("http://{}", listener.local_addr().expect("it is bound"));
+    let status = Arc::new(AtomicU16::new(200));
+    let shared = Arc::clone(&status);
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let head = BufReader::new(&stream).lines().map_while(Result::ok);
+            head.take_while(|line| !line.is_empty()).for_each(drop);
+            let status = shared.load(Relaxed);
+            let _ = write!(stream, "HTTP/1.0 {status} \r\n\r\n<ListBucketResult/>");
+        }
+    });
+    (url, status)
+}
+
 #[test]
 fn credentials_reach_the_hosts_on_request_and_appear_nowhere_else() {
     let mut hosts = prepare(&[1], &[]);
-    // No request leaves this machine.
-    let server = format!("http://{}", quorate_process::free_address());
+    let (server, status) = bucket();
     hosts.site.variables = vec![
         ("AWS_ENDPOINT_URL", server.into()),
         ("AWS_ACCESS_KEY_ID", "operator".into()),
@@ -275,6 +295,9 @@ fn credentials_reach_the_hosts_on_request_and_appear_nowhere_else() {
     succeeds(&mut hosts, "cluster", &[1]);
     hosts.site.run("test ! -e $NET.1/bucket.env");
 
+    status.store(403, Relaxed);
+    fails(&mut hosts, "cluster --bucket-credentials", &[], "The bucket cannot be listed");
+    status.store(200, Relaxed);
     let output = succeeds(&mut hosts, "cluster --bucket-credentials", &[1]);
     assert!(!(output + &hosts.site.run("cat command-lines")).contains("hidden"));
     let on_host =
