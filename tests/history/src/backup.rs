@@ -29,12 +29,13 @@ async fn fetch(channel: Channel, request: Request<SnapshotRequest>) -> Vec<u8> {
     bytes
 }
 
-/// Returns the command that restores backups: `quorate restore` or `etcdutl snapshot restore`.
+/// Returns the command that restores backups: `quorate restore` or `etcdutl snapshot restore`. Both keep the history,
+/// unless further flags raise the revision.
 #[must_use]
 pub fn restore_command(program: &Program) -> Command {
     if program.is_quorate() {
         let mut tool = Command::new(&program.path);
-        tool.arg("restore");
+        tool.args(["restore", "--bump-revision=0"]);
         return tool;
     }
     let mut tool = Command::new(program.path.with_file_name("etcdutl"));

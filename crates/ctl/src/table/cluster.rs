@@ -173,7 +173,7 @@ pub const RESTORE_FLAGS: &[Flag] = &[
         "bump-revision",
         Kind::Uint,
         "0",
-        "number to add to the revision; without this flag, only the names of etcd's tools add none",
+        "number to add to the revision; if unset, a billion, but 0 under etcd's names",
     ),
     Flag::switch(
         "mark-compacted",

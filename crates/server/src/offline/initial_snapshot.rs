@@ -112,13 +112,15 @@ fn cannot_create(path: &Path, error: io::Error) -> Fatal {
 #[must_use]
 pub fn has_raised_revision(path: &Path) -> bool {
     let mut has_members = false;
-    let visited = open_database(&OsFs, path).is_ok_and(|mut database| {
-        let visited = database.visit(Bucket::Members.name().as_bytes(), &mut |_, _| {
-            has_members = true;
-            Ok(())
+    // Opening a named pipe would block until a writer opens it.
+    let visited = path.is_file()
+        && open_database(&OsFs, path).is_ok_and(|mut database| {
+            let visited = database.visit(Bucket::Members.name().as_bytes(), &mut |_, _| {
+                has_members = true;
+                Ok(())
+            });
+            visited.is_ok()
         });
-        visited.is_ok()
-    });
     visited
         && !has_members
         && compact_revision(path).is_ok_and(|revision| revision > backup::REVISION_MARGIN)

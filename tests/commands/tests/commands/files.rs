@@ -267,7 +267,7 @@ fn commands_read_files_of_quorate() {
     for line in [format!("defrag --data-dir {dir}"), "snapshot status backup".to_owned()] {
         assert_eq!(run(&ctl, &folder, &line).code, Some(0), "{line}");
     }
-    let restored = run(&utl, &folder, "snapshot restore backup --data-dir new");
+    let restored = run(&utl, &folder, "snapshot restore backup --data-dir new --bump-revision 0");
     assert_eq!(restored.code, Some(0), "{restored:?}");
     assert_eq!(run(&utl, &folder, "hashkv new"), hash);
     std::fs::write(folder.join("new/member/snap/db"), "x").expect("the file can be written");

@@ -81,17 +81,20 @@ async fn both_tools_restore_the_same_database() {
     let backup = old.save_backup().await;
     let utl = old.server.folder().join("quorateutl");
     std::os::unix::fs::symlink(&subject().path, &utl).unwrap();
-    let hashes = [&etcd, &subject()].map(|program| {
-        let to = old.server.folder().join(&program.name);
+    let hash = |name: &str, mut tool: Command, flags: &[&str]| {
+        let to = old.server.folder().join(name);
         let members = "default=http://localhost:2380,b=http://localhost:1";
-        let mut tool = restore_command(program);
         tool.arg(&backup).args(["--initial-cluster", members]).arg("--data-dir").arg(&to);
-        assert!(tool.output().unwrap().status.success(), "{tool:?}");
+        assert!(tool.args(flags).output().unwrap().status.success(), "{tool:?}");
         let hash = Command::new(&utl).args(["dump-db", "hash"]).arg(&to).output().unwrap();
         let text = String::from_utf8(hash.stdout).unwrap();
         text.lines().find(|line| line.starts_with("Hash: ")).unwrap().to_owned()
-    });
-    assert_eq!(hashes[0], hashes[1]);
+    };
+    assert_eq!(hash("a", restore_command(&etcd), &[]), hash("b", restore_command(&subject()), &[]));
+    let mut by_default = Command::new(&utl);
+    by_default.args(["snapshot", "restore"]);
+    let raise = ["--bump-revision=1000000000", "--mark-compacted"];
+    assert_eq!(hash("c", restore_command(&etcd), &raise), hash("d", by_default, &[]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
