@@ -244,7 +244,8 @@ fn all_flags_are_applied() {
     sets("--compact-hash-check-time=5s", &|c| c.corruption.compaction_check_period = millis(5000));
     sets("--feature-gates=CompactHashCheck=true", &|c| c.corruption.check_compactions = true);
     sets("--feature-gates=InitialCorruptCheck=true", &|c| c.corruption.check_at_start = true);
-    sets("--v2-deprecation=gone --logger=zap --feature-gates=AllAlpha=false", &|_| {});
+    sets("--v2-deprecation=gone", &|c| c.migration.drops_v2_keys = true);
+    sets("--logger=zap --feature-gates=AllAlpha=false", &|_| {});
     sets("--bcrypt-cost=12 --auth-token-ttl=600", &|c| {
         (c.auth.bcrypt_cost, c.auth.token_ttl) = (12, millis(600_000));
     });

@@ -265,14 +265,14 @@
   remedy: restart 0 --max-txn-ops=7
 
 - check: unknown-keys
-  text: backup-too
+  text: max-txn-op
   trouble: |
     start 1
     printf 'name: m0\ndata-dir: $DATA0\nlisten-client-urls: http://$CLIENT0\nadvertise-client-urls: http://$CLIENT0\n' >quorate.yml
-    printf 'listen-peer-urls: http://$LISTEN0\nbackup-too: x\n' >>quorate.yml
+    printf 'listen-peer-urls: http://$LISTEN0\nmax-txn-op: 1\n' >>quorate.yml
     restart 0 --config-file=$DIR/quorate.yml
   remedy: |
-    grep -v backup-too quorate.yml >new.yml && mv new.yml quorate.yml
+    grep -v max-txn-op quorate.yml >new.yml && mv new.yml quorate.yml
     restart 0
 
 - check: folder
@@ -359,6 +359,16 @@
     touch file
     start 1 --backup-to=$DIR/file --wait-for-restore=false
   remedy: restart 0 --backup-to=$DIR/backup
+
+- check: backup-key
+  text: can read all values
+  trouble: |
+    start 1
+    wrap 0 env AWS_ENDPOINT_URL=http://$FREE0 AWS_ACCESS_KEY_ID=a AWS_SECRET_ACCESS_KEY=b
+    restart 0 --backup-to=s3://backups
+  remedy: |
+    [ -s backup.pub ] || quorate backup keygen backup.key >backup.pub
+    restart 0 --backup-public-key-file=$DIR/backup.pub
 
 - check: earlier-backup
   elsewhere: process/tests/process/production/worst_day.rs an_empty_cluster_does_not_hide_its_backup

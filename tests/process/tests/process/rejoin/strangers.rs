@@ -5,6 +5,8 @@ use super::*;
 use crate::http::client::{HttpResponse, send};
 use quorate_process::users;
 use testkit::certificates::Authority;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
 
 const REFUSAL: &str = "does not let unknown servers join";
 
@@ -33,11 +35,23 @@ async fn wait_for_voter(member: &Server) {
     wait_for_log(member, "is a voter now").await;
 }
 
-/// Sends a request for admission without a ticket.
-fn request_admission(to: &Server, peer_urls: &[String]) -> HttpResponse {
+/// Sends a request for admission. `query` can have a ticket.
+fn request_admission(to: &Server, peer_urls: &[String], query: &str) -> HttpResponse {
     let body = format!(r#"{{"id":0,"peerURLs":{peer_urls:?},"clientURLs":["http://h:1"]}}"#);
-    let head = "POST /quorate/join HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length";
+    let head = format!(
+        "POST /quorate/join{query} HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length"
+    );
     send(to.peer_address(), format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes(), false)
+}
+
+/// Confirms each ticket, and closes other connections, like a member without data.
+async fn confirm_tickets(listener: TcpListener) {
+    while let Ok((mut stream, _)) = listener.accept().await {
+        let mut request = [0; 4096];
+        if stream.read(&mut request).await.is_ok() && request.starts_with(b"GET /quorate/ticket/") {
+            let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ntrue").await;
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -98,7 +112,7 @@ async fn only_the_process_at_the_url_of_a_member_replaces_it() {
     let urls = [members[2].peer_url()];
     testkit::eventually("the leader rejects a request without a ticket", async || {
         let rejects =
-            |to| request_admission(to, &urls).body.contains("does not reach this process");
+            |to| request_admission(to, &urls, "").body.contains("does not reach this process");
         members[..2].iter().any(rejects)
     })
     .await;
@@ -123,16 +137,20 @@ async fn a_replacement_continues_with_a_later_leader() {
     lose_data(&mut members[2]);
     // The leader removes the old entry, and then rejects the addition, because the second URL is in use.
     let urls = [members[2].peer_url(), members[0].peer_url()];
+    let applicant = TcpListener::bind(members[2].peer_address()).await.unwrap();
+    let applicant = tokio::spawn(confirm_tickets(applicant));
     testkit::eventually("the old entry is removed", async || {
-        members[..2].iter().for_each(|to| drop(request_admission(to, &urls)));
+        members[..2].iter().for_each(|to| drop(request_admission(to, &urls, "?ticket=7")));
         client(&members[..2]).members().await.is_ok_and(|list| list.members.len() == 2)
     })
     .await;
+    applicant.abort();
+    assert!(applicant.await.is_err());
     users::enable(&members[0]).await;
     members[..2].iter_mut().for_each(stop);
     start(&mut members[..2]);
     // Another process cannot take the place.
-    let is_rejected = |to| request_admission(to, &urls[..1]).body.contains(REFUSAL);
+    let is_rejected = |to| request_admission(to, &urls[..1], "").body.contains(REFUSAL);
     assert!(members[..2].iter().any(is_rejected));
     members[2].add_flag("--initial-cluster-state=auto");
     members[2].spawn();
