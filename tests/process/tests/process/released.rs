@@ -28,7 +28,7 @@ async fn directories_of_every_format_open_completely() {
     let formats = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("released");
     let formats = formats.read_dir().expect("the directory exists");
     let formats = formats.map(|entry| entry.expect("the directory can be read").path());
-    // The other files there are lists of public items.
+    // The folder also has a backup, and files of text.
     let is_format = |path: &PathBuf| {
         path.file_name().and_then(|name| name.to_str()?.parse::<u32>().ok()).is_some()
     };

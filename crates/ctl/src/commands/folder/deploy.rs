@@ -312,7 +312,11 @@ impl<'a> Deployment<'a> {
             };
         let advice = match lacks_quorum {
             true => "\nNo member serves. If most have lost their data, see \"The quorum is lost\" in docs/recovery.md".to_owned(),
-            false => self.without(&[index]),
+            false if self.selected.len() == 1 => String::new(),
+            false => format!(
+                "\nIf the cause is in the folder, it would stop other members too.{}",
+                self.without(&[index])
+            ),
         };
         Err(Exit::error(format!(
             "{text}No further member was stopped. Correct the cause, and run the same command again.{advice}"
