@@ -14,6 +14,16 @@ pub const QUORATE_VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Returns true if this release of etcd can respond to a progress request before it has sent earlier events.
 #[must_use]
 pub fn has_early_progress(version: &str) -> bool {
-    let numbers = version.split('.').map(|number| number.parse::<u32>().unwrap_or(0));
-    matches!(Vec::from_iter(numbers)[..], [3, 0..4, ..] | [3, 4, 0..31, ..] | [3, 5, 0..13, ..])
+    matches!(numbers(version)[..], [3, 0..4, ..] | [3, 4, 0..31, ..] | [3, 5, 0..13, ..])
+}
+
+/// Returns true if a compaction in this release of etcd also removes a deletion at the compacted revision itself. A watch
+/// from that revision then misses the deletion without an error.
+#[must_use]
+pub fn drops_compacted_deletion(version: &str) -> bool {
+    matches!(numbers(version)[..], [3, 0..4, ..] | [3, 4, 0..34, ..] | [3, 5, 0..16, ..])
+}
+
+fn numbers(version: &str) -> Vec<u32> {
+    version.split('.').map(|number| number.parse().unwrap_or(0)).collect()
 }

@@ -104,6 +104,9 @@ impl StateMachine {
         if let Some(revoke) = &request.lease_revoke {
             return self.lease_revoke(revoke).map(Reply::LeaseRevoke);
         }
+        if let Some(raise) = &request.revision_raise {
+            return self.raise_revision(raise);
+        }
         if let Some(checkpoint) = &request.lease_checkpoint {
             self.lease_checkpoint(checkpoint);
         } else if let Some(alarm) = &request.alarm {

@@ -124,7 +124,8 @@ fn check_request(data: &Bytes) -> Result<(), EntryError> {
         Err(_) if v2_requests::is_v2_request(data) => return Ok(()),
         Err(error) => return Err(error),
     };
-    if Op::of(&request) == Op::Unknown {
+    // Only a leader can propose a raise, because it must know that no member is being added.
+    if Op::of(&request) == Op::Unknown || request.revision_raise.is_some() {
         return Err(EntryError::Unknown);
     }
     check_new_name(&request).map_err(|_| EntryError::LongName)?;

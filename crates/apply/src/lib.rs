@@ -32,6 +32,7 @@ mod membership;
 mod op;
 mod permission;
 mod quota;
+mod raise;
 mod recent_states;
 mod reply;
 #[cfg(test)]
@@ -57,6 +58,7 @@ pub use machine::{
 pub use op::{Op, Operations};
 pub use permission::{Permissions, needs_admin};
 pub use quota::{GRANT_COST, put_cost, txn_cost};
+pub use raise::{RAISE_AMOUNT, raise_after_loss, raise_in};
 pub use recent_states::RecentState;
 pub use reply::Reply;
 pub use txn::{is_read_only, range_bytes, read, response_bytes};

@@ -61,6 +61,7 @@ ops! {
     LeaseRevoke lease_revoke,
     LeaseCheckpoint lease_checkpoint,
     Alarm alarm,
+    RevisionRaise revision_raise,
     Authenticate authenticate,
     AuthEnable auth_enable,
     AuthDisable auth_disable,

@@ -17,6 +17,10 @@ pub enum Reply {
     LeaseGrant(LeaseGrantResponse),
     LeaseRevoke(LeaseRevokeResponse),
     Alarm(AlarmResponse),
+    Raised {
+        from: i64,
+        to: i64,
+    },
     /// Success without a response message. This is the reply to:
     ///
     /// - lease checkpoints, logins, and all requests about users and roles;

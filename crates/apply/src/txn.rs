@@ -242,6 +242,13 @@ fn compare_succeeds(state: &impl Read, compare: &Compare) -> Result<bool, Failur
     // The value and the lease must be read from the store. The other targets are in the key index.
     let needs_records = is_value || compare.target == CompareTarget::Lease as i32;
     let keys = KeyRange::new(&compare.key, &compare.range_end);
+    // With this compare, a client checks that a large range is unchanged.
+    if let Some(TargetUnion::ModRevision(revision @ 1..)) = compare.target_union
+        && (compare.target, compare.result)
+            == (CompareTarget::Mod as i32, CompareResult::Less as i32)
+    {
+        return Ok(!state.has_put_since(keys, revision));
+    }
     let succeeds_for_all =
         state.all(keys, needs_records, |kv| compare_succeeds_for(compare, kv))?;
     // `None` means that the range contains no key. Compat: a compare of the value then always fails, even with

@@ -7,7 +7,7 @@ use crate::peers::{Peers, Report};
 use crate::{Position, Settings, millis};
 use apply::{Image, StateMachine};
 use lineage::History;
-use mvcc::{KeyRange, Read as _};
+use mvcc::{Gaps, KeyRange, Read as _};
 use parking_lot::{Mutex, MutexGuard};
 use raftpb::Entry;
 use std::time::Duration;
@@ -49,6 +49,15 @@ pub struct Status {
     pub conflict: Option<String>,
     /// Describes another cluster that writes to the same target.
     pub rival: Option<String>,
+    /// Describes writes in the backup that this cluster has lost.
+    pub lost_writes: Option<String>,
+}
+
+/// An earlier timeline of this cluster, with writes that the cluster lacks.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct LostWrites {
+    pub timeline: u64,
+    pub text: String,
 }
 
 /// The backup of an earlier cluster that this one would hide, or whose encryption it would end.
@@ -97,6 +106,9 @@ pub(crate) struct State {
     pub base: Option<Name>,
     pub history: History,
     pub conflict: Option<Conflict>,
+    /// The gaps of the store.
+    pub gaps: Gaps,
+    pub lost_writes: Option<LostWrites>,
     /// The time until which another cluster counts as running, and its description.
     pub rival: Option<(Duration, String)>,
     in_doubt_since: Option<Duration>,
@@ -177,6 +189,7 @@ impl Feed {
         };
         let (now, request, mut state) =
             (self.now(), entries.iter().rev().find_map(Mark::of), self.lock());
+        state.gaps.clone_from(machine.mvcc().gaps());
         let previous =
             state.notes.last().copied().filter(|note| note.position.index + 1 == first.index());
         let mut note = Note {
@@ -270,6 +283,7 @@ impl Feed {
             failures: state.failures,
             rival: state.rival.clone().filter(|(until, _)| now < *until).map(|(_, text)| text),
             conflict: state.conflict.as_ref().map(|conflict| conflict.text.clone()),
+            lost_writes: state.lost_writes.as_ref().map(|lost| lost.text.clone()),
             last_error: recent.map(|(_, text)| text.clone()).unwrap_or_default(),
         }
     }

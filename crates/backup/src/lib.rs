@@ -49,7 +49,7 @@ pub use writer::{Job, Source, Step, Writer};
 use std::time::Duration;
 
 /// A restore continues this far above the backup's highest revision, because clients may have seen later ones.
-pub const REVISION_MARGIN: i64 = 1_000_000_000;
+pub const REVISION_MARGIN: i64 = apply::RAISE_AMOUNT;
 
 /// The values of a member's flags `--backup-*`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! [`Mirror`], which reads all keys with a prefix, and then watches their changes.
 
-use crate::pb::KeyValue;
+use crate::pb::{KeyValue, WatchCreateRequest};
+use crate::watch::CONTINUES_COPY;
 use crate::{IntoBytes, Kv, Result, Watcher};
 
 /// Reads all keys with a prefix as of one revision, in pages, and then the changes after that revision. Together, they
@@ -89,7 +90,9 @@ impl<K: Kv> Mirror<K> {
     /// # Errors
     /// The errors of the store.
     pub async fn changes(&self) -> Result<Watcher> {
-        self.store.watch(&*self.prefix).prefix().revision(self.revision + 1).await
+        let watch = self.store.watch(&*self.prefix).prefix().revision(self.revision + 1);
+        let request = WatchCreateRequest { watch_id: CONTINUES_COPY, ..watch.into_request() };
+        self.store.watch_request(request).await
     }
 }
 

@@ -1,4 +1,4 @@
-//! Shows the progress of `snapshot save`, `check` and `import` on a terminal. If standard error is a file or a pipe,
+//! Shows the progress of a long command on a terminal. If standard error is a file or a pipe,
 //! or `TERM` is `dumb` or not set, nothing is written.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -18,6 +18,11 @@ impl Progress {
     /// Removes the line, before other output.
     pub(crate) fn clear(&mut self) {
         *self = Progress::new();
+    }
+
+    /// Returns true if there is no terminal.
+    pub(crate) fn is_hidden(&self) -> bool {
+        self.0.is_hidden()
     }
 
     /// Replaces the line. `text` is called only if there is a terminal.

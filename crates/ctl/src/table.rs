@@ -12,6 +12,7 @@ mod console;
 mod explore;
 mod folder;
 mod keys;
+mod moving;
 mod rehearse;
 pub(crate) mod requests;
 mod usage;
@@ -69,6 +70,8 @@ pub static ROOT: Command = {
             &explore::LS,
             &explore::SEARCH,
             &explore::UNDO,
+            &moving::MOVE,
+            &moving::REVISION,
             &rehearse::REHEARSE,
             &console::CONSOLE,
             &folder::DEPLOY,

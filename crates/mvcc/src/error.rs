@@ -17,8 +17,8 @@ pub enum Error {
     #[error("mvcc: required revision is a future revision")]
     FutureRev,
 
-    /// An entry of the bucket `meta` is not a valid revision. The member cannot start.
-    #[error("the entry {key} in the bucket meta is not a valid revision")]
+    /// An entry of the bucket `meta` is invalid. The member cannot start.
+    #[error("the entry {key} in the bucket meta is invalid")]
     BadMeta {
         /// Key of the entry.
         key: &'static str,

@@ -30,6 +30,7 @@ mod changes;
 mod compact;
 mod error;
 mod explore;
+mod gaps;
 mod hash;
 mod history_cursor;
 pub mod index;
@@ -54,6 +55,7 @@ pub use explore::{
     KeyEntry, KeyRanges, ListEntry, ListQuery, Page, PageLimits, PastRevision, Restoration,
     RestoredKey, SearchQuery, SearchStep, SearchText,
 };
+pub use gaps::{Gap, Gaps, Raise};
 pub use hash::KeyHash;
 pub use history_cursor::HistoryCursor;
 pub use index::KeyRange;

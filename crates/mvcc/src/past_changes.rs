@@ -76,7 +76,7 @@ impl View {
         to: i64,
         limit: usize,
     ) -> Result<(PastChanges, usize)> {
-        let Scope { index, revision, compact_revision } = self.scope();
+        let Scope { index, revision, compact_revision, .. } = self.scope();
         if from < compact_revision {
             return Err(Error::Compacted);
         }

@@ -6,7 +6,7 @@
 //! except when sorting by value.
 
 use crate::index::{Index, Item, KeyRange};
-use crate::{Error, Result};
+use crate::{Error, Gaps, Result};
 use backend::{KeyValue, LOCATED_RECORD_BYTES, Location};
 use bytes::Bytes;
 use std::ops::ControlFlow;
@@ -175,17 +175,27 @@ pub struct Scope<'a> {
     pub(crate) index: &'a Index,
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
+    pub(crate) gaps: &'a Gaps,
 }
 
 impl Scope<'_> {
     /// Returns the revision at which to read: `revision`, or the current one if `revision` is 0 or less. Fails if that
-    /// revision is in the future or compacted.
+    /// revision is in the future, compacted, or in a gap. Tools can read the past of this store before a move, so this
+    /// ignores moved keys.
     pub(crate) fn resolve(&self, revision: i64) -> Result<i64> {
+        self.resolve_for(revision, None)
+    }
+
+    /// Like [`Self::resolve`], for a client that may have its revision from the source of moved `keys`.
+    fn resolve_for(&self, revision: i64, keys: Option<KeyRange<'_>>) -> Result<i64> {
         if revision > self.revision {
             return Err(Error::FutureRev);
         }
         let at = if revision <= 0 { self.revision } else { revision };
-        if at < self.compact_revision { Err(Error::Compacted) } else { Ok(at) }
+        if at < self.compact_revision || self.gaps.hide(at, keys) {
+            return Err(Error::Compacted);
+        }
+        Ok(at)
     }
 }
 
@@ -234,7 +244,7 @@ pub(crate) fn range(
     memory_max: u64,
     gather: impl Fn(&[Location]) -> Result<Vec<Bytes>>,
 ) -> Result<RangeOutcome> {
-    let at = scope.resolve(query.revision)?;
+    let at = scope.resolve_for(query.revision, Some(query.keys()))?;
     let mut result = RangeResult { revision: scope.revision, ..RangeResult::default() };
     if query.count_only {
         result.count = scope.index.count(query.keys(), at);
@@ -274,7 +284,7 @@ pub(crate) fn range(
 /// Returns the locations of the records in the order of the response, and the result without records.
 pub(crate) fn locate(scope: Scope<'_>, query: &RangeQuery) -> Result<(Vec<Location>, RangeResult)> {
     debug_assert!(query.can_be_read_in_parts(), "the query must be readable in parts");
-    let at = scope.resolve(query.revision)?;
+    let at = scope.resolve_for(query.revision, Some(query.keys()))?;
     let (index, visit_limit) = (scope.index, query.visit_limit());
     let (mut locations, mut items) = (Vec::new(), Vec::new());
     let visited = match query.sorts_by_key() {

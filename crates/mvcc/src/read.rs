@@ -120,6 +120,18 @@ pub trait Read {
         if locations.is_empty() { result } else { self.all_records(&locations, &holds).map(Some) }
     }
 
+    /// Returns true if a live key in `range` was put at `revision` or later. Visits only the parts of the index that have
+    /// changed since.
+    fn has_put_since(&self, range: KeyRange<'_>, revision: i64) -> bool {
+        let scope = self.scope();
+        let visit =
+            scope.index.visit(range, revision, |_, history| match history.at(scope.revision) {
+                Some(item) if item.main() >= revision => ControlFlow::Break(()),
+                _ => ControlFlow::Continue(()),
+            });
+        visit.is_break()
+    }
+
     /// Returns true if `holds` returns true for all of these records.
     ///
     /// # Errors

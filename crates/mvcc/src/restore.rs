@@ -2,11 +2,11 @@
 //! `meta` (etcd `kvstore.go: restore`). A member calls [`restore`] at its start, and [`Mvcc::replace`] when it receives
 //! a snapshot.
 
-use crate::Result;
 use crate::compact::{Compaction, Target};
 use crate::index::{History, Index, IndexBuilder, Item};
 use crate::store::{FINISHED, Mvcc, SCHEDULED, read_meta};
 use crate::view::{KeyState, Views};
+use crate::{Gaps, Result};
 use backend::{Buckets, Reader, Restored};
 use bytes::Bytes;
 
@@ -60,7 +60,8 @@ pub fn restore(
     // to survive a crash. It is 0, because this request was read from the store and so is already durable.
     let compaction = (scheduled > finished)
         .then(|| Compaction::without_hash(Target { revision: scheduled, raft_index: 0 }));
-    let mvcc = new_mvcc(index, revision, compact_revision, compaction, reader);
+    let mvcc =
+        new_mvcc(index, revision, compact_revision, Gaps::load(buckets)?, compaction, reader);
     Ok(RestoredMvcc { views: mvcc.views.clone(), mvcc, leases })
 }
 
@@ -88,6 +89,7 @@ fn new_mvcc(
     index: Index,
     revision: i64,
     compact_revision: i64,
+    gaps: Gaps,
     compaction: Option<Compaction>,
     reader: Reader,
 ) -> Mvcc {
@@ -100,6 +102,7 @@ fn new_mvcc(
         index: index.clone(),
         revision,
         compact_revision,
+        gaps: gaps.clone(),
         pruned_raft_index,
         pruned_revision,
         reader: reader.clone(),
@@ -109,6 +112,7 @@ fn new_mvcc(
         index,
         revision,
         compact_revision,
+        gaps,
         pruned_raft_index,
         pruned_revision,
         compaction,

@@ -10,7 +10,7 @@
 use crate::compact::{Budget, Compaction, Progress, Target};
 use crate::index::Index;
 use crate::view::{KeyState, Views};
-use crate::{Error, Result};
+use crate::{Error, Gaps, Result};
 use backend::{Bucket, Buckets, Reader, Revision, RevisionKey, Store};
 
 /// The compact revision of a store that was never compacted.
@@ -28,6 +28,7 @@ pub struct Mvcc {
     /// The revision of the last transaction with changes.
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
+    pub(crate) gaps: Gaps,
     /// The raft index up to which `Store` must be synced before the records of revisions that were removed from `index`
     /// may be deleted from the files; 0 after the store was opened. The compaction that removed them then survives a
     /// crash. The value is the first raft index of the commit that contains this compaction, which is sufficient
@@ -182,6 +183,7 @@ impl Mvcc {
             index: self.index.clone(),
             revision: self.revision,
             compact_revision: self.compact_revision,
+            gaps: self.gaps.clone(),
             pruned_raft_index: self.pruned_raft_index,
             pruned_revision: self.pruned_revision,
             reader: self.reader.clone(),

@@ -5,7 +5,7 @@ use crate::index::{Item, KeyRange};
 use crate::range::Scope;
 use crate::read::{self, Read};
 use crate::store::Mvcc;
-use crate::{Change, Changes, Result, View};
+use crate::{Change, Changes, Gaps, Result, View};
 use backend::{KeyValue, Location, Revision, Store};
 use bytes::Bytes;
 use std::ops::ControlFlow;
@@ -136,7 +136,7 @@ fn signed(count: usize) -> i64 {
 impl Read for Txn<'_> {
     fn scope(&self) -> Scope<'_> {
         let Mvcc { index, revision, compact_revision, .. } = &*self.mvcc;
-        Scope { index, revision: *revision, compact_revision: *compact_revision }
+        Scope { index, revision: *revision, compact_revision: *compact_revision, gaps: Gaps::NONE }
     }
 
     fn gather(&self, locations: &[Location]) -> Result<Vec<Bytes>> {

@@ -10,7 +10,7 @@ use crate::hash::{HashJob, KeyHash, Parameters};
 use crate::index::{Index, Item, KeyRange};
 use crate::range::{RangeOutcome, RangeQuery, Scope, range};
 use crate::read::{self, Read};
-use crate::{Error, Result};
+use crate::{Error, Gaps, Result};
 use backend::{IndexedRecord, Liveness, Location, Reader, Revision};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -32,6 +32,7 @@ pub(crate) struct KeyState {
     pub revision: i64,
     /// The revision of the last requested compaction, which may still be in progress.
     pub compact_revision: i64,
+    pub gaps: Gaps,
     /// A position in the raft log. Compactions remove revisions from the key index, but their records may be deleted
     /// only after the store is synced up to this position. See `Mvcc::pruned_raft_index`.
     pub pruned_raft_index: u64,
@@ -75,8 +76,9 @@ impl Views {
         View { state: self.state(), views: self.clone() }
     }
 
+    /// Returns a view for the reads of an entry, which gaps must not affect.
     pub(crate) fn unpublished(&self, state: KeyState) -> View {
-        View { state: Arc::new(state), views: self.clone() }
+        View { state: Arc::new(KeyState { gaps: Gaps::default(), ..state }), views: self.clone() }
     }
 
     /// Returns the last published revision.
@@ -181,6 +183,12 @@ impl View {
         is_cached.get().then_some(outcome)
     }
 
+    /// Returns the revisions that raises have skipped.
+    #[must_use]
+    pub fn gaps(&self) -> &Gaps {
+        &self.state.gaps
+    }
+
     /// Returns the store with the records of this view.
     #[must_use]
     pub fn reader(&self) -> &Reader {
@@ -226,8 +234,8 @@ impl View {
 
 impl Read for View {
     fn scope(&self) -> Scope<'_> {
-        let KeyState { index, revision, compact_revision, .. } = &*self.state;
-        Scope { index, revision: *revision, compact_revision: *compact_revision }
+        let KeyState { index, revision, compact_revision, gaps, .. } = &*self.state;
+        Scope { index, revision: *revision, compact_revision: *compact_revision, gaps }
     }
 
     fn gather(&self, locations: &[Location]) -> Result<Vec<Bytes>> {

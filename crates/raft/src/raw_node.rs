@@ -379,6 +379,11 @@ impl<S: Storage> RawNode<S> {
         self.raft.is_applying_change()
     }
 
+    /// Returns true if the log of this leader may have a membership change that is not applied, committed or not.
+    pub fn may_have_unapplied_change(&self) -> bool {
+        self.raft.may_have_unapplied_change()
+    }
+
     /// Returns true if a snapshot from a leader is not yet stored. Its configuration is already in effect.
     pub fn has_unstable_snapshot(&self) -> bool {
         self.raft.log.unstable.snapshot.is_some()

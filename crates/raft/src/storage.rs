@@ -47,6 +47,12 @@ pub trait Storage {
         false
     }
 
+    /// Returns true if a member must not receive an entry. The leader sends it a snapshot instead, once one includes the
+    /// entry. So the entry must be able to commit without that member.
+    fn withholds(&self, _entry: &Entry, _member: u64) -> bool {
+        false
+    }
+
     /// Returns true if a read has failed, and the owner has yet to handle that. Until then, nothing is applied.
     fn has_read_failure(&self) -> bool {
         false

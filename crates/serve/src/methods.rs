@@ -92,6 +92,8 @@ methods! {
     LimitsEffects "quoratepb.Limits/Effects" Unary Serve Admin Ignored;
     RulesList "quoratepb.Rules/List" Unary Serve User Ignored;
     RulesHold "quoratepb.Rules/Hold" Unary Reject Admin Ignored;
+    RulesConfirm "quoratepb.Rules/Confirm" Unary Reject Admin Ignored;
+    RevisionsRaise "quoratepb.Revisions/Raise" Unary Reject Admin Write;
     ExaminationCollect "quoratepb.Examination/Collect" Unary Serve Admin Ignored;
     DoctorFacts "quoratepb.Doctor/Facts" Unary Serve Admin Ignored;
     DoctorSeries "quoratepb.Doctor/Series" Unary Serve Admin Ignored;
@@ -310,6 +312,7 @@ mod tests {
             include_str!("../../api/proto/explore.proto"),
             include_str!("../../api/proto/usage.proto"),
             include_str!("../../api/proto/doctor.proto"),
+            include_str!("../../api/proto/revisions.proto"),
         ] {
             let (mut package, mut service) = ("", "");
             for line in text.lines() {

@@ -2,7 +2,7 @@
 
 use crate::call::resources::Resources;
 use crate::overload::held_rules;
-use crate::services::{doctor, maintenance};
+use crate::services::{doctor, maintenance, revisions, rules};
 use crate::status::malformed;
 use api::quoratepb::SeriesRequest;
 use bytes::Bytes;
@@ -52,6 +52,11 @@ async fn execute(resources: &Resources, name: &str, request: Bytes) -> Result<Ve
             .encode_to_vec(),
         STATUS => maintenance::own_status(resources.server()).encode_to_vec(),
         held_rules::CALL => resources.rules.held.merge(decode(request)?).encode_to_vec(),
+        rules::ENFORCE_CALL => rules::enforce_freezes(resources).await?.encode_to_vec(),
+        revisions::CAN_RAISE_CALL => Vec::new(),
+        revisions::RAISE_CALL => {
+            revisions::raise_as_leader(resources.server(), decode(request)?).await?.encode_to_vec()
+        }
         _ => return Err(Status::new(Code::Unimplemented, "unknown call")),
     })
 }

@@ -82,7 +82,7 @@ pub(crate) fn reply(reply: &Reply) -> String {
         Reply::LeaseGrant(reply) => reply.encoded_len(),
         Reply::LeaseRevoke(reply) => reply.encoded_len(),
         Reply::Alarm(reply) => reply.encoded_len(),
-        Reply::Done => return String::new(),
+        Reply::Done | Reply::Raised { .. } => return String::new(),
     };
     format!("size:{bytes}")
 }

@@ -336,6 +336,10 @@ impl Storage for LogStorage {
         self.spilled_chunk(low).is_some() && self.step_read_bytes.get() >= STEP_READ_BYTES_MAX.get()
     }
 
+    fn withholds(&self, entry: &Entry, member: u64) -> bool {
+        apply::raise_in(entry.data()).is_some_and(|raise| !raise.members.contains(&member))
+    }
+
     fn has_read_failure(&self) -> bool {
         self.read_failure.borrow().is_some()
     }

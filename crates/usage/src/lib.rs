@@ -19,6 +19,7 @@ mod figures;
 mod leases;
 pub mod prefix;
 mod report;
+pub mod reserved;
 pub mod rule;
 mod table;
 mod tables;

@@ -255,6 +255,6 @@ fn header(reply: &mut Reply) -> Option<&mut pb::ResponseHeader> {
         Reply::LeaseGrant(reply) => reply.header.as_mut(),
         Reply::LeaseRevoke(reply) => reply.header.as_mut(),
         Reply::Alarm(reply) => reply.header.as_mut(),
-        Reply::Done => None,
+        Reply::Done | Reply::Raised { .. } => None,
     }
 }

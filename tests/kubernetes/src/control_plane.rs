@@ -76,12 +76,18 @@ impl ControlPlane {
 
     /// Kills the API server if it runs, and starts a new one.
     pub async fn start_api_server(&mut self, flags: &[&str]) {
-        self.components.retain(|(name, _)| *name != "kube-apiserver");
+        self.kill_api_server();
         let servers = format!("--etcd-servers={}", self.store.endpoints().join(","));
         // The endpoints of a service cannot have a loopback address.
         let own_flags = [&servers, "--bind-address=127.0.0.1", "--endpoint-reconciler-type=none"];
-        self.start_component("kube-apiserver", &[&own_flags, flags].concat());
+        let has_servers = flags.iter().any(|flag| flag.starts_with("--etcd-servers="));
+        self.start_component("kube-apiserver", &[&own_flags[has_servers.into()..], flags].concat());
         self.wait_for("/readyz").await;
+    }
+
+    /// Kills the API server if it runs.
+    pub fn kill_api_server(&mut self) {
+        self.components.retain(|(name, _)| *name != "kube-apiserver");
     }
 
     fn start_component(&mut self, name: &'static str, flags: &[&str]) {

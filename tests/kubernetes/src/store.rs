@@ -69,24 +69,33 @@ impl Store {
 
     /// Starts the stopped members, and waits until all members are ready.
     pub async fn start(&mut self) {
-        for number in Self::MEMBERS {
-            let mut flags = [self.identity_flags(number), self.flags.clone()].concat();
-            let member = &mut self.members[number];
-            flags.extend([
-                format!("--listen-peer-urls={}", member.peer_url),
-                format!("--listen-client-urls={}", member.client_url),
-                format!("--advertise-client-urls={}", member.client_url),
-                format!("--listen-metrics-urls=http://{}", member.metrics),
-            ]);
-            member.process.get_or_insert_with(|| {
-                self.kubeadm.start(&member.program.path, "etcd", &flags, &format!("m{number}"))
-            });
-        }
+        Self::MEMBERS.into_iter().for_each(|number| self.spawn(number, None));
         let is_ready = |member: &mut Member| {
             assert_eq!(member.process.as_mut().and_then(Daemon::exit_status), None);
             probe(member.metrics, "/readyz", Duration::from_secs(5))
         };
         wait_until("the members are ready", async || self.members.iter_mut().all(is_ready)).await;
+    }
+
+    fn spawn(&mut self, number: usize, flag: Option<&str>) {
+        let mut flags = [self.identity_flags(number), self.flags.clone()].concat();
+        let member = &mut self.members[number];
+        flags.extend([
+            format!("--listen-peer-urls={}", member.peer_url),
+            format!("--listen-client-urls={}", member.client_url),
+            format!("--advertise-client-urls={}", member.client_url),
+            format!("--listen-metrics-urls=http://{}", member.metrics),
+        ]);
+        flags.extend(flag.map(str::to_owned));
+        member.process.get_or_insert_with(|| {
+            self.kubeadm.start(&member.program.path, "etcd", &flags, &format!("m{number}"))
+        });
+    }
+
+    /// Kills all members, and starts one with `--force-new-cluster`.
+    pub fn continue_alone(&mut self, number: usize) {
+        Self::MEMBERS.into_iter().for_each(|number| self.kill(number));
+        self.spawn(number, Some("--force-new-cluster"));
     }
 
     /// Stops a member with SIGTERM.

@@ -80,12 +80,27 @@ fn install_s3() -> Result<()> {
     Ok(())
 }
 
+/// kine needs a C compiler for SQLite.
+fn install_kine() -> Result<()> {
+    let home = crate::root().join("target/peers/kine");
+    if !has_go() {
+        println!("kine is skipped: it requires {GO}");
+    } else if !home.join("kine").exists() {
+        let mut go = Command::new("go");
+        go.args(["install", "-trimpath", "github.com/k3s-io/kine@v0.17.6"]);
+        let status = go.env("GOBIN", home).env("CGO_ENABLED", "1").status();
+        ensure!(status.context("running go")?.success(), "go could not build kine");
+    }
+    Ok(())
+}
+
 /// The groups of programs. The manifest of a package lists those that its tests need.
 const GROUPS: &[(&str, Install)] = &[
     ("etcd", install_etcd),
     ("helm", kubernetes::run),
     ("control-plane", kubernetes::install_control_plane),
     ("s3", install_s3),
+    ("kine", install_kine),
     ("libraries", libraries::run),
     ("patroni", libraries::install_patroni),
     ("envtest", kubernetes::install_envtest),

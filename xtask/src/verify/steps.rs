@@ -313,6 +313,11 @@ fn deployments(scale: f64) -> Vec<Step> {
         Step::with_server("kubernetes-backup", "a control plane continues from the continuous backup")
             .run(alone("kubernetes", "long continuous_backup::", "")),
         Step::with_server(
+            "kubernetes-revisions",
+            "a client of the API server stays correct through a restore, a forced start and moves",
+        )
+        .run(alone("kubernetes", "long revisions::", "")),
+        Step::with_server(
             "kubernetes-benchmark",
             "2,000 pods start on 100 nodes; it prints the costs next to etcd",
         )

@@ -5527,6 +5527,9 @@ pub struct InternalRaftRequest {
     pub alarm: ::core::option::Option<AlarmRequest>,
     #[prost(message, optional, tag = "11")]
     pub lease_checkpoint: ::core::option::Option<LeaseCheckpointRequest>,
+    /// Only Quorate has this field. It precedes the header, so that the first bytes of an entry identify a raise.
+    #[prost(message, optional, tag = "90")]
+    pub revision_raise: ::core::option::Option<RevisionRaise>,
     #[prost(message, optional, tag = "1000")]
     pub auth_enable: ::core::option::Option<AuthEnableRequest>,
     #[prost(message, optional, tag = "1011")]
@@ -5579,6 +5582,24 @@ pub struct InternalRaftRequest {
     >,
     #[prost(message, optional, tag = "9900")]
     pub downgrade_version_test: ::core::option::Option<DowngradeVersionTestRequest>,
+}
+/// See `RaiseRequest` in revisions.proto.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevisionRaise {
+    #[prost(int64, tag = "1")]
+    pub amount: i64,
+    #[prost(int64, tag = "2")]
+    pub above: i64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub range_end: ::prost::bytes::Bytes,
+    /// The number of the latest revisions that another leader may have used for other writes.
+    #[prost(int64, tag = "5")]
+    pub uncertain: i64,
+    /// The members that can apply this entry.
+    #[prost(uint64, repeated, tag = "6")]
+    pub members: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EmptyResponse {}

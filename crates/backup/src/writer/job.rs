@@ -205,6 +205,11 @@ impl Job {
             self.context.feed.failed(&Error::Other(reason.to_owned()));
             return Ok(None);
         };
+        self.context
+            .feed
+            .lock()
+            .lost_writes
+            .take_if(|lost| catalog.timeline(lost.timeline).is_none());
         // The disk with an earlier backup can have been mounted since the writer has found the target empty.
         if is_base
             && let Ok(found) =

@@ -13,6 +13,7 @@ mod base;
 mod conflict;
 mod job;
 mod listing;
+mod lost_writes;
 mod merge;
 mod probe;
 mod retention;
@@ -301,6 +302,14 @@ impl Writer {
     }
 
     fn check_conflict(&self, timelines: &[Timeline], continued: Option<&Timeline>) -> Result<()> {
+        let lost = lost_writes::find(&self.context, timelines, continued)?;
+        let known = std::mem::replace(&mut self.context.feed.lock().lost_writes, lost.clone());
+        if let Some(lost) = lost.filter(|lost| Some(lost) != known.as_ref()) {
+            tracing::warn!(
+                evidence = lost.text,
+                "the backup has writes that this cluster has lost"
+            );
+        }
         let conflict = conflict::find(&self.context, timelines, continued, self.waits_for_restore)?;
         self.context.feed.lock().conflict.clone_from(&conflict);
         match conflict {

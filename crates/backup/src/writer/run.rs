@@ -88,8 +88,11 @@ impl OpenRun {
             self.next_part_at = now + context.feed.settings.interval;
         }
         self.publish(context, probe);
+        // Earlier releases cannot replay a raise of the revision.
+        let raised_to = context.feed.lock().gaps.list().last().map_or(0, |gap| gap.raised_to);
         let needs_base = self.base.is_none_or(|base| {
-            base.later_bytes > base.bytes.max(BACKUP_REPLAY_BYTES.get())
+            base.name.end.revision < raised_to
+                || base.later_bytes > base.bytes.max(BACKUP_REPLAY_BYTES.get())
                 || self.end.time - base.name.end.time
                     > context.header.retention_millis / BASES_PER_RETENTION
         });

@@ -15,7 +15,7 @@
 //!
 //! The task runs while the client has watches.
 
-use super::progress::{ProgressFilter, ProgressRequests, has_reliable_progress};
+use super::progress::{ProgressFilter, ProgressRequests, server_version};
 use super::queue::{Command, Commands, Push, Reader, ResponseQueue};
 use super::watcher::Watcher;
 use crate::call::{Caller, jittered};
@@ -27,6 +27,7 @@ use api::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use api::mvccpb::Event;
+use api::version::{drops_compacted_deletion, has_early_progress};
 use net::boxed;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::future::poll_fn;
@@ -51,6 +52,9 @@ limits::limit! {
 /// The client assigns ids above this number to its watches. A server or proxy can ignore them and assign its own ids.
 /// Those are much lower, so the client can distinguish both kinds in responses.
 const CLIENT_ID_BASE: i64 = 1 << 40;
+
+/// The id in the request of a watch that continues a copy of the keys. The server never receives it.
+pub(crate) const CONTINUES_COPY: i64 = CLIENT_ID_BASE;
 
 /// All watches of a client.
 #[derive(Debug)]
@@ -97,15 +101,27 @@ struct Entry {
     fragments: Option<(WatchResponse, usize)>,
     /// Whether the watch was canceled at the server because its queue is full. `Command::Resume` requests it again.
     paused: bool,
+    /// Whether the reader has all changes before the start of `request`, and so relies on getting all later ones.
+    is_continued: bool,
+    /// Whether the server's watch starts one revision early. Compat: an old etcd then reports the compaction that would
+    /// otherwise hide a deletion at the start revision.
+    starts_early: bool,
     /// Rejects progress responses that can be older than this watch. Their revision does not cover its events, so
     /// accepting one could skip events (`progress.rs`).
     progress_filter: ProgressFilter,
 }
 
 impl Entry {
+    /// Returns true if an old etcd could drop an event of the watch that `created` confirms.
+    fn may_miss_deletion(&self, created: &WatchResponse) -> bool {
+        let past = 2..=created.header.unwrap_or_default().revision;
+        self.is_continued && !self.starts_early && past.contains(&self.request.start_revision)
+    }
+
     /// Records that the queue contains all events up to this revision. The watch continues after it.
     fn advance(&mut self, revision: i64) {
         self.request.start_revision = self.request.start_revision.max(revision + 1);
+        self.is_continued = true;
     }
 }
 
@@ -124,8 +140,8 @@ struct Watches {
     waiting: VecDeque<u64>,
     /// The progress requests that have no response yet.
     progress_requests: ProgressRequests,
-    /// Whether the revision of a progress response on the current stream is reliable; `None` until that is known.
-    is_progress_reliable: Option<bool>,
+    /// The release of the current stream's server; `None` until that is needed and known.
+    server_version: Option<String>,
     /// The last assigned id. The ids on a stream must be unique.
     last_id: i64,
     /// Whether the client can replace an expired token.
@@ -218,8 +234,8 @@ async fn serve(
                 };
                 let bytes = message.len();
                 let response = decode(message).map_err(|error| (error, has_response))?;
-                if is_for_all_watches(&response) && watches.is_progress_reliable.is_none() {
-                    watches.is_progress_reliable = has_reliable_progress(caller, connection).await;
+                if watches.server_version.is_none() && watches.depends_on_version(&response) {
+                    watches.server_version = server_version(caller, connection).await;
                 }
                 watches.handle_response(response, bytes, call).map_err(|error| (error, has_response))?;
                 watches.create_waiting(call);
@@ -257,6 +273,8 @@ impl Watches {
             Command::Open(number, request, queue) => {
                 let (progress_filter, paused) = (ProgressFilter::default(), false);
                 let entry = Entry {
+                    is_continued: request.watch_id == CONTINUES_COPY,
+                    starts_early: false,
                     request,
                     queue,
                     server_id: None,
@@ -304,8 +322,19 @@ impl Watches {
         entry.progress_filter = ProgressFilter::new(&self.progress_requests);
         self.ids.insert(self.last_id, number);
         self.unconfirmed.push_back((self.last_id, number));
-        let request = WatchCreateRequest { watch_id: self.last_id, ..entry.request.clone() };
+        let mut request = WatchCreateRequest { watch_id: self.last_id, ..entry.request.clone() };
+        let is_old = self.server_version.as_deref().is_some_and(drops_compacted_deletion);
+        entry.starts_early = is_old && entry.is_continued && request.start_revision > 1;
+        request.start_revision -= i64::from(entry.starts_early);
         send(call, RequestUnion::CreateRequest(request));
+    }
+
+    /// Returns true if the handling of a response depends on the server's release.
+    fn depends_on_version(&self, response: &WatchResponse) -> bool {
+        let mut unconfirmed =
+            self.unconfirmed.iter().filter_map(|(_, number)| self.entries.get(number));
+        is_for_all_watches(response)
+            || (response.created && unconfirmed.any(|entry| entry.may_miss_deletion(response)))
     }
 
     fn can_create(&self) -> bool {
@@ -337,7 +366,7 @@ impl Watches {
         self.waiting.clear();
         self.accepts_ids = false;
         self.progress_requests = ProgressRequests::default();
-        self.is_progress_reliable = None;
+        self.server_version = None;
         for entry in self.entries.values_mut() {
             (entry.server_id, entry.fragments) = (None, None);
         }
@@ -353,7 +382,7 @@ impl Watches {
     /// Processes a response whose encoding has `bytes` bytes. After an error, the caller must close the whole stream.
     fn handle_response(
         &mut self,
-        response: WatchResponse,
+        mut response: WatchResponse,
         bytes: usize,
         call: &mut Call,
     ) -> Result<()> {
@@ -377,6 +406,21 @@ impl Watches {
             return self.end_canceled(number, &response);
         }
         let entry = self.entries.get_mut(&number).expect("`ids` contains only existing watches");
+        let is_old = self.server_version.as_deref().is_some_and(drops_compacted_deletion);
+        if response.created && is_old && entry.may_miss_deletion(&response) {
+            self.cancel(number, Some(&mut *call));
+            self.create(number, call);
+            return Ok(());
+        }
+        if entry.starts_early && !response.events.is_empty() {
+            let start = entry.request.start_revision;
+            response
+                .events
+                .retain(|event| event.kv.as_ref().is_none_or(|kv| kv.mod_revision >= start));
+            if response.events.is_empty() {
+                return Ok(());
+            }
+        }
         if response.created {
             entry.progress_filter.start(response.header.unwrap_or_default().revision);
             entry.queue.start();
@@ -428,7 +472,11 @@ impl Watches {
             // `allows` has a side effect: it counts the progress responses. So call it even if `has_started` is false.
             if entry.progress_filter.allows(revision) && has_started {
                 let mut response = response.clone();
-                if self.is_progress_reliable == Some(true) {
+                if self
+                    .server_version
+                    .as_deref()
+                    .is_some_and(|release| !has_early_progress(release))
+                {
                     entry.advance(revision);
                 } else if let Some(header) = &mut response.header {
                     // Report only the revision that the events have proved.
@@ -480,7 +528,7 @@ impl Watches {
         if entry.request.start_revision == 0 && !response.canceled {
             // 0 means "from now on". Replace it with the actual revision, so that the watch misses nothing if the
             // stream fails before the first event.
-            entry.request.start_revision = response.header.unwrap_or_default().revision + 1;
+            entry.advance(response.header.unwrap_or_default().revision);
         }
         Some(number)
     }

@@ -10,7 +10,7 @@ mod progress;
 mod queue;
 mod watcher;
 
-pub(crate) use hub::Hub;
+pub(crate) use hub::{CONTINUES_COPY, Hub};
 pub use watcher::Watcher;
 
 #[cfg(test)]

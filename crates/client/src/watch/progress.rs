@@ -9,14 +9,13 @@
 //! so the client expects responses only for a limited time ([`PROGRESS_RESPONSE_TIMEOUT`]).
 //!
 //! Old releases of etcd also respond before they have sent earlier events. So the client checks the server's release at the
-//! first progress response of a stream ([`has_reliable_progress`]).
+//! first progress response of a stream ([`server_version`]).
 
 use crate::call::Caller;
 use crate::method::STATUS;
 use crate::pb::{StatusRequest, StatusResponse};
 use crate::transport::Connection;
 use api::Code;
-use api::version::has_early_progress;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -31,18 +30,15 @@ limits::limit! {
     const PROGRESS_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(1);
 }
 
-/// Returns whether a server sends all earlier events before a progress response, or `None` if that is not known yet.
-pub(super) async fn has_reliable_progress(
-    caller: &Caller,
-    connection: &Connection,
-) -> Option<bool> {
+/// Returns the release of a server, or `None` if that is not known yet.
+pub(super) async fn server_version(caller: &Caller, connection: &Connection) -> Option<String> {
     let status = caller.unary_at::<StatusResponse>(connection, STATUS, &StatusRequest {});
     match timeout(STATUS_TIMEOUT, status).await.ok()? {
-        Ok(status) => Some(!has_early_progress(&status.version)),
+        Ok(status) => Some(status.version),
         // The old releases report their status to every client.
         Err(error) => {
             let is_rejected = matches!(error.code(), Code::PermissionDenied | Code::Unimplemented);
-            (is_rejected || error.is_invalid_token()).then_some(true)
+            (is_rejected || error.is_invalid_token()).then(|| api::version::VERSION.to_owned())
         }
     }
 }

@@ -236,11 +236,6 @@ async fn only_a_reliable_progress_response_moves_a_watch() {
     let status = |version: &str| {
         Outcome::message(&crate::pb::StatusResponse { version: version.into(), ..<_>::default() })
     };
-    let server = FakeServer::default();
-    let last_event = server.put("a", "");
-    let mut watcher = connect(&server).watch("a").revision(1).await.unwrap();
-    assert_eq!(watcher.next().await.unwrap().events.len(), 1);
-    let mut reached = last_event;
     for (outcome, is_reliable) in [
         (status("3.5.12"), false),
         (status("3.5.13"), true),
@@ -249,8 +244,12 @@ async fn only_a_reliable_progress_response_moves_a_watch() {
         (Outcome::Fail(EtcdError::PermissionDenied), true),
         (status("3.4.23"), false),
     ] {
+        let server = FakeServer::default();
+        let last_event = server.put("a", "");
+        let mut watcher = connect(&server).watch("a").revision(1).await.unwrap();
+        assert_eq!(watcher.next().await.unwrap().events.len(), 1);
         let present = server.put("other", "");
-        reached = if is_reliable { present } else { reached };
+        let reached = if is_reliable { present } else { last_event };
         server.queue_outcome("Status", outcome);
         watcher.request_progress();
         assert_eq!(watcher.next().await.unwrap().header.unwrap().revision, reached);

@@ -22,6 +22,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
+use usage::reserved;
 
 /// Reads all keys with a prefix in several requests, and passes the keys of each response to `on_page`. All keys are
 /// read at the same revision, which is the latest one if `revision` is 0.
@@ -32,7 +33,11 @@ pub(super) async fn read_pages(
     mut on_page: impl FnMut(Vec<KeyValue>) -> Result<(), Exit>,
 ) -> Result<(), Exit> {
     let mut pages = Pages::new(client, prefix.as_bytes(), revision);
-    while let Some(page) = pages.next().await? {
+    while let Some(mut page) = pages.next().await? {
+        // In another store, such a key could freeze a prefix.
+        page.retain(|kv| {
+            reserved::is_key(prefix.as_bytes()) || !reserved::is_bound_to_store(&kv.key)
+        });
         on_page(page)?;
     }
     Ok(())

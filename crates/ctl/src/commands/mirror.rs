@@ -2,17 +2,17 @@
 
 use super::pages::Pages;
 use super::put_batch::{KEYS_MAX, PutBatch};
+use super::transfer::{self, Change, Changes};
 use crate::command::Call;
-use crate::connect::tls;
 use crate::exit::Exit;
 use crate::io::Io;
 use crate::key_text::key_text;
 use api::etcdserverpb::{RequestOp, TxnRequest};
 use api::mvccpb::KeyValue;
-use api::mvccpb::event::EventType;
 use client::{Client, Delete, Kv as _, Put};
 use std::time::Duration;
 use tokio::time::{Instant, interval_at};
+use usage::reserved;
 
 /// The interval at which the number of copied changes is printed, after the initial copy is complete.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -35,13 +35,7 @@ struct Mirror {
 pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     let destination =
         super::utf8_name(super::one_argument(call, "make-mirror takes one destination argument")?)?;
-    let from_config = call.prepare_config()?;
-    let user = call.credentials("dest-user", "dest-password", "Destination Password: ")?;
-    let files = ["dest-cert", "dest-key", "dest-cacert"].map(|flag| call.text(flag));
-    let tls = tls(files, call.switch("dest-insecure-transport"))?;
-    // `--auth-jwt-token` applies only to the source.
-    let to_config = call.cluster_config(vec![destination], tls, user, "")?;
-    let (to, from) = (call.connect_with(to_config).await?, call.connect_with(from_config).await?);
+    let (from, to) = transfer::connect(call, vec![destination]).await?;
     let (destination_prefix, strips_prefix) =
         (call.text("dest-prefix"), call.switch("no-dest-prefix"));
     if strips_prefix && !destination_prefix.is_empty() {
@@ -92,7 +86,7 @@ impl Mirror {
         let mut pages = Pages::new(from, &self.prefix, 0);
         while let Some(page) = pages.next().await? {
             let mut batch = PutBatch::new(self.ops_max.min(KEYS_MAX));
-            for kv in &page {
+            for kv in page.iter().filter(|kv| !reserved::is_bound_to_store(&kv.key)) {
                 self.note_lease(io, kv);
                 let key = self.destination_key(&kv.key);
                 if !batch.can_add(&key, &kv.value) {
@@ -119,29 +113,28 @@ impl Mirror {
         from: &Client,
         first_revision: i64,
     ) -> Result<(), Exit> {
-        let mut watcher = from.watch(&self.prefix[..]).prefix().revision(first_revision).await?;
+        let mut changes = Changes::after(from, &self.prefix, first_revision - 1).await?;
         let mut report = interval_at(Instant::now() + REPORT_INTERVAL, REPORT_INTERVAL);
         loop {
-            let response = tokio::select! {
-                response = watcher.next() => response?,
+            tokio::select! {
+                received = changes.receive() => received?,
                 _ = report.tick() => {
                     call.io.print(format!("{}\n", self.changes))?;
                     continue;
                 }
-            };
+            }
             let mut operations: Vec<RequestOp> = Vec::new();
             let mut previous_revision = 0;
-            for event in &response.events {
-                let kv = event.kv.clone().unwrap_or_default();
+            for Change { kv, is_deletion } in changes.waiting.drain(..) {
                 if kv.mod_revision != previous_revision || operations.len() == self.ops_max {
                     self.send_txn(std::mem::take(&mut operations)).await?;
                 }
                 previous_revision = kv.mod_revision;
                 self.note_lease(&mut call.io, &kv);
                 let key = self.destination_key(&kv.key);
-                operations.push(match event.r#type() {
-                    EventType::Put => Put::new(key, kv.value).into(),
-                    EventType::Delete => Delete::new(key).into(),
+                operations.push(match is_deletion {
+                    true => Delete::new(key).into(),
+                    false => Put::new(key, kv.value).into(),
                 });
             }
             self.send_txn(operations).await?;

@@ -36,6 +36,27 @@ impl<'a> Pages<'a> {
         Self { client, next_key: Some(key), end, keys: FIRST_PAGE_KEYS, revision }
     }
 
+    /// Makes the next page start at `key`, and have the latest revision.
+    pub(super) fn continue_at_latest(&mut self, key: Bytes) {
+        (self.next_key, self.revision) = (Some(key), 0);
+    }
+
+    /// Returns the first key of the next page, or `None` after the last one.
+    pub(super) fn next_key(&self) -> Option<&Bytes> {
+        self.next_key.as_ref()
+    }
+
+    /// Starts with pages as large as those of a reader of similar keys.
+    pub(super) fn expect(&mut self, similar: &Pages<'_>) {
+        self.keys = similar.keys;
+    }
+
+    /// Like [`Self::next`], but no compaction can fail it.
+    pub(super) async fn next_at_latest(&mut self) -> client::Result<Option<Vec<KeyValue>>> {
+        self.revision = 0;
+        self.next().await
+    }
+
     pub(super) async fn next(&mut self) -> client::Result<Option<Vec<KeyValue>>> {
         let Some(key) = self.next_key.take() else { return Ok(None) };
         let limit = i64::try_from(self.keys.clamp(1, PAGE_KEYS.get())).unwrap_or(i64::MAX);

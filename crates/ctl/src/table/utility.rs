@@ -90,14 +90,24 @@ pub(super) static MAKE_MIRROR: Command = Command::leaf(
     Flag::new("max-txn-ops", Kind::Uint, "128", "maximum number of changes in one transaction"),
     Flag::text("dest-prefix", "prefix that replaces the value of --prefix in the copied keys"),
     Flag::switch("no-dest-prefix", "removes --prefix from the copied keys"),
-    Flag::text("dest-cert", "like --cert, for the other cluster"),
-    Flag::text("dest-key", "like --key, for the other cluster"),
-    Flag::text("dest-cacert", "like --cacert, for the other cluster"),
-    Flag::switch("dest-insecure-transport", "like --insecure-transport, for the other cluster")
-        .default("true"),
-    Flag::text("dest-user", "like --user, for the other cluster"),
-    Flag::text("dest-password", "like --password, for the other cluster"),
+    DEST_CERT,
+    DEST_KEY,
+    DEST_CACERT,
+    DEST_INSECURE_TRANSPORT,
+    DEST_USER,
+    DEST_PASSWORD,
 ]);
+
+pub(super) const DEST_CERT: Flag = Flag::text("dest-cert", "like --cert, for the other cluster");
+pub(super) const DEST_KEY: Flag = Flag::text("dest-key", "like --key, for the other cluster");
+pub(super) const DEST_CACERT: Flag =
+    Flag::text("dest-cacert", "like --cacert, for the other cluster");
+pub(super) const DEST_INSECURE_TRANSPORT: Flag =
+    Flag::switch("dest-insecure-transport", "like --insecure-transport, for the other cluster")
+        .default("true");
+pub(super) const DEST_USER: Flag = Flag::text("dest-user", "like --user, for the other cluster");
+pub(super) const DEST_PASSWORD: Flag =
+    Flag::text("dest-password", "like --password, for the other cluster");
 
 pub(super) static LOCK: Command = Command::leaf(
     |call| block_on(lock::lock(call)),

@@ -17,7 +17,7 @@ use crate::{Cluster, Finding, Member, Observation, Report, Thresholds, Verdict};
 use api::quoratepb::FactsResponse;
 
 /// The worst first, and causes before their effects.
-const CHECKS: [fn(&mut Checks<'_>); 38] = [
+const CHECKS: [fn(&mut Checks<'_>); 39] = [
     settings::folder,
     settings::shared_backup,
     other_clusters::strays,
@@ -43,6 +43,7 @@ const CHECKS: [fn(&mut Checks<'_>); 38] = [
     rejections::limits,
     settings::authentication,
     settings::earlier_backup,
+    settings::lost_writes,
     settings::backup,
     settings::backup_key,
     migration::v2_keys,

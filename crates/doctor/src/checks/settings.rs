@@ -50,6 +50,17 @@ pub(super) fn earlier_backup(checks: &mut Checks<'_>) {
     }
 }
 
+pub(super) fn lost_writes(checks: &mut Checks<'_>) {
+    if let Some((_, _, facts)) =
+        checks.cluster.facts().find(|(_, _, facts)| !facts.backup_lost_writes.is_empty())
+    {
+        checks
+            .advice("lost-writes", "The backup has later writes, which this cluster has lost.")
+            .evidence(&facts.backup_lost_writes)
+            .remedy("Write the keys that you need again (docs/recovery.md). This advice ends once you move that folder out of the backup.");
+    }
+}
+
 pub(super) fn shared_backup(checks: &mut Checks<'_>) {
     if let Some((_, _, facts)) =
         checks.cluster.facts().find(|(_, _, facts)| !facts.backup_rival.is_empty())

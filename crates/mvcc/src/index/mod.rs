@@ -54,6 +54,28 @@ impl<'a> KeyRange<'a> {
         }
     }
 
+    /// Returns true if both ranges have a key in common.
+    #[must_use]
+    pub fn overlaps(self, other: KeyRange<'_>) -> bool {
+        let first = self.first().max(other.first());
+        self.contains(first) && other.contains(first)
+    }
+
+    /// Returns true if the range has this key.
+    #[must_use]
+    pub fn contains(self, key: &[u8]) -> bool {
+        match self {
+            Self::One(only) => key == only,
+            Self::From(first) => key >= first,
+            Self::Between(first, end) => (first..end).contains(&key),
+        }
+    }
+
+    fn first(self) -> &'a [u8] {
+        let (Self::One(first) | Self::From(first) | Self::Between(first, _)) = self;
+        first
+    }
+
     /// All keys.
     pub const ALL: KeyRange<'static> = KeyRange::From(b"");
 }

@@ -59,6 +59,10 @@ impl<S: Storage> Raft<S> {
         (self.log.applied + 1..=self.log.committed).contains(&self.pending_conf_index)
     }
 
+    pub(crate) fn may_have_unapplied_change(&self) -> bool {
+        self.pending_conf_index > self.log.applied
+    }
+
     /// Returns the reason why a change cannot be proposed now, if any. `pending_conf_index` is the highest index that
     /// can contain an earlier change, so the log must first be applied up to that index.
     fn rejection_reason(&self, change: &ConfChangeV2) -> Option<&'static str> {

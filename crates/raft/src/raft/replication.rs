@@ -104,7 +104,7 @@ impl<S: Storage> Raft<S> {
         // The window limits the appends in flight. A full window pauses the follower, but each heartbeat response ends
         // the pause for one append. That append has no entries, and still transfers the commit index.
         let window_open = member.state != ProgressState::Replicate || !member.inflights.is_full();
-        let entries = if window_open && !self.log.storage.defers_entries(member.next) {
+        let mut entries = if window_open && !self.log.storage.defers_entries(member.next) {
             match self.log.entries(member.next, self.config.max_size_per_msg) {
                 Some(entries) => entries,
                 None => return self.maybe_send_snapshot(id),
@@ -112,6 +112,14 @@ impl<S: Storage> Raft<S> {
         } else {
             Vec::new()
         };
+        if let Some(count) = entries.iter().position(|entry| self.log.storage.withholds(entry, id))
+        {
+            let snapshot = self.log.storage.snapshot();
+            if snapshot.is_ok_and(|snapshot| snapshot.index() >= entries[count].index()) {
+                return self.maybe_send_snapshot(id);
+            }
+            entries.truncate(count);
+        }
         if entries.is_empty() && if_empty == IfEmpty::Skip {
             return false;
         }

@@ -239,6 +239,7 @@ fn class(method: Method, request: &[u8]) -> Option<Class> {
         | Method::MemberUpdate
         | Method::MemberPromote
         | Method::RulesHold
+        | Method::RevisionsRaise
         | Method::AuthEnable
         | Method::AuthDisable
         | Method::UserAdd
@@ -289,6 +290,10 @@ fn describe(method: Method, request: &[u8], fields: &mut Fields<'_>) {
         Method::Downgrade => {
             let request: DowngradeRequest = decode(request);
             fields.text("action", request.action().as_str_name()).text("version", &request.version);
+        }
+        Method::RevisionsRaise => {
+            let request: api::quoratepb::RaiseRequest = decode(request);
+            fields.number("amount", request.amount).number("above", request.above);
         }
         Method::RulesHold => {
             let request: api::quoratepb::HoldRequest = decode(request);

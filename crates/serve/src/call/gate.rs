@@ -28,7 +28,6 @@ use crate::call::slow_requests::RequestDetails;
 use crate::methods::{Access, Method};
 use crate::metrics::VersionId;
 use crate::metrics::call_counter::{CallCounter, StartedCall};
-use crate::overload::rules::has_only_rules;
 use crate::spans::{Operation, Span, Traced as _};
 use crate::status::Cause;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
@@ -37,6 +36,7 @@ use grpc::{Code, Status};
 use server::{Server, Service};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use usage::reserved;
 
 /// Checks and records the calls of one client.
 pub(crate) struct Gate {
@@ -426,11 +426,12 @@ impl<'a> Call<'a> {
     /// Applies the rules for the client, and returns the delay of the call.
     #[cold]
     fn check_rules(self, method: Method, request: Request<'_>) -> Result<Duration, Status> {
+        // No rule limits the reserved keys, so an operator can always remove a rule.
         let is_exempt = match request {
-            Request::Put(put) => has_only_rules(&put.key, b""),
+            Request::Put(put) => reserved::contains(&put.key, b""),
             Request::Range(range) if is_health_check(range) => true,
-            Request::Range(range) => has_only_rules(&range.key, &range.range_end),
-            Request::DeleteRange(delete) => has_only_rules(&delete.key, &delete.range_end),
+            Request::Range(range) => reserved::contains(&range.key, &range.range_end),
+            Request::DeleteRange(delete) => reserved::contains(&delete.key, &delete.range_end),
             _ => method.is_upkeep(),
         };
         if is_exempt {

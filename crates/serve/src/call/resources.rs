@@ -11,6 +11,7 @@ use crate::call::slow_requests::SlowRequestLog;
 use crate::call::usage_requests::UsageRequests;
 use crate::methods::Method;
 use crate::overload::effects::Effects;
+use crate::overload::freezes::Freezes;
 use crate::overload::rules::Rules;
 use crate::overload::space_queue::SpaceQueue;
 use crate::overload::write_window::WriteWindow;
@@ -39,6 +40,9 @@ pub(crate) struct Resources {
     /// Set by a member with ports.
     pub(crate) vitals: Arc<OnceLock<Arc<Vitals>>>,
     pub(crate) rules: Arc<Rules>,
+    pub(crate) freezes: Arc<Freezes>,
+    /// Whether the writes are the steps of an undo.
+    pub(crate) is_undo: bool,
     pub(crate) sending_on: Arc<SendingOn>,
     pub(crate) effects: Arc<Effects>,
     /// Creates the `ResponseHeader` of responses.
@@ -84,6 +88,8 @@ impl Resources {
             cold_reads: Arc::new(Semaphore::new(COLD_READS_MAX)),
             vitals: Arc::default(),
             rules: Arc::new(Rules::new(server.clone(), Arc::clone(&effects))),
+            freezes: Arc::default(),
+            is_undo: false,
             effects,
             server,
             budget,

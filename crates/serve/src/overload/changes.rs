@@ -2,6 +2,7 @@
 
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
+use bytes::Bytes;
 use mvcc::{KeyRange, Read as _};
 use server::Server;
 
@@ -19,6 +20,17 @@ const COUNTED_KEYS_MAX: u64 = 1000;
 pub(crate) enum Change<'a> {
     Put(&'a PutRequest),
     Delete(&'a DeleteRangeRequest),
+}
+
+impl<'a> Change<'a> {
+    /// Returns the key and the end of the range, as in a request.
+    pub(crate) fn range(self) -> (&'a Bytes, &'a Bytes) {
+        static NO_END: Bytes = Bytes::new();
+        match self {
+            Self::Put(put) => (&put.key, &NO_END),
+            Self::Delete(delete) => (&delete.key, &delete.range_end),
+        }
+    }
 }
 
 /// A request that changes keys.

@@ -7,10 +7,12 @@ pub(crate) mod account;
 pub(crate) mod changes;
 pub(crate) mod effects;
 mod fair_queue;
+pub(crate) mod freezes;
 pub(crate) mod held_rules;
 #[cfg(test)]
 mod model;
 pub(crate) mod pool;
+mod prefix_map;
 mod rule_state;
 pub(crate) mod rules;
 pub(crate) mod space_queue;

@@ -9,7 +9,7 @@ use api::etcdserverpb::PutRequest;
 use api::quoratepb::{LimitUse, RuleUse};
 use bytes::Bytes;
 use grpc::{Code, Status};
-use mvcc::{RangeQuery, Read as _};
+use mvcc::{KeyRange, RangeQuery, Read as _};
 use parking_lot::Mutex;
 use server::{Identity, Server};
 use std::collections::BTreeMap;
@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::runtime::Handle;
+use usage::reserved;
 use usage::rule::{self, KEYS_END, KEYS_START, Limit, Rule, Target};
 
 /// The rules of a member.
@@ -38,10 +39,8 @@ struct ActiveRule {
     state: Arc<Mutex<RuleState>>,
 }
 
-/// Returns true if a range has only keys of rules. No rule limits such requests, so an operator can always undo one.
-pub(crate) fn has_only_rules(key: &[u8], range_end: &[u8]) -> bool {
-    rule::is_key(key) && range_end != [0] && range_end <= KEYS_END.as_bytes()
-}
+const RESERVED: KeyRange<'static> =
+    KeyRange::Between(reserved::KEYS_START.as_bytes(), reserved::KEYS_END.as_bytes());
 
 impl Rules {
     pub(crate) fn new(server: Server, effects: Arc<Effects>) -> Self {
@@ -91,7 +90,7 @@ impl Rules {
         Ok(grant)
     }
 
-    /// Protects the keys of the rules, and applies the limits of prefixes. Returns the time for which the write must wait.
+    /// Protects the reserved keys, and applies the limits of prefixes. Returns the time for which the write must wait.
     #[inline]
     pub(crate) fn check_write(
         &self,
@@ -101,7 +100,12 @@ impl Rules {
     ) -> Result<Duration, Status> {
         let mut matters = self.may_exist();
         request.visit(&mut |change| {
-            matters |= matches!(change, Change::Put(put) if rule::is_key(&put.key))
+            matters |= match change {
+                Change::Put(put) => reserved::is_key(&put.key),
+                Change::Delete(delete) => {
+                    KeyRange::new(&delete.key, &delete.range_end).overlaps(RESERVED)
+                }
+            }
         });
         if !matters {
             return Ok(Duration::ZERO);
@@ -120,10 +124,12 @@ impl Rules {
         let (rules, auth, mut puts) = (self.current(), self.server.auth(), Vec::new());
         for change in changes {
             match *change {
-                Change::Put(put) if rule::is_key(&put.key) => {
+                Change::Put(put) if reserved::is_key(&put.key) => {
                     auth.check_admin(identity.info())?;
-                    Rule::parse(&put.key, &put.value)
-                        .map_err(|text| Status::new(Code::InvalidArgument, text))?;
+                    if rule::is_key(&put.key) {
+                        Rule::parse(&put.key, &put.value)
+                            .map_err(|text| Status::new(Code::InvalidArgument, text))?;
+                    }
                 }
                 // A user without permission must not use up the limits of a prefix.
                 Change::Put(put) => puts.extend(
@@ -132,10 +138,10 @@ impl Rules {
                         .then_some(put),
                 ),
                 Change::Delete(delete) => {
-                    let (key, end) = (&delete.key[..], &delete.range_end[..]);
-                    let covers_rules =
-                        key < KEYS_START.as_bytes() && (end == [0] || end > KEYS_START.as_bytes());
-                    if rule::is_key(key) || (covers_rules && !rules.is_empty()) {
+                    let overlaps = KeyRange::new(&delete.key, &delete.range_end).overlaps(RESERVED);
+                    if reserved::is_key(&delete.key)
+                        || (overlaps && self.server.view().count(RESERVED) > 0)
+                    {
                         auth.check_admin(identity.info())?;
                     }
                 }

@@ -48,6 +48,10 @@ struct State {
     /// The cost of all writes that have arrived, and of those that have ended.
     opened: u64,
     closed: u64,
+    /// The number of calls of [`WriteWindow::drain`].
+    drains: u64,
+    /// The cost of the open writes that have arrived before the last of these calls.
+    draining: u64,
     /// The durations of the last writes that met little load. Otherwise, a duration would depend on the window itself.
     idle_latencies: [Duration; 4],
     /// Only a write that arrives after the last sample is the next one, because simultaneous writes share a slow sync.
@@ -78,6 +82,8 @@ pub(crate) struct OpenWrite {
     account: Arc<Account>,
     /// The value of `State::closed` at its arrival.
     closed_before: u64,
+    /// The value of `State::drains` at its arrival.
+    drains_before: u64,
     latency: Option<Duration>,
 }
 
@@ -88,6 +94,8 @@ impl WriteWindow {
             writers: Vec::new(),
             opened: 0,
             closed: 0,
+            drains: 0,
+            draining: 0,
             idle_latencies: [Duration::ZERO; 4],
             closed_at_last_sample: 0,
             next_review: Instant::now(),
@@ -128,8 +136,20 @@ impl WriteWindow {
             window: Arc::clone(self),
             account: Arc::clone(account),
             closed_before: state.closed,
+            drains_before: state.drains,
             latency: None,
         })
+    }
+
+    /// Waits until the writes that are open now have ended.
+    pub(crate) async fn drain(&self) {
+        {
+            let mut state = self.state.lock();
+            (state.drains, state.draining) = (state.drains + 1, state.opened - state.closed);
+        }
+        while self.state.lock().draining > 0 {
+            tokio::time::sleep(LATENCY_STEP).await;
+        }
     }
 
     fn resize(&self, state: &State) {
@@ -206,6 +226,9 @@ impl Drop for OpenWrite {
         self.account.writes.lock().cost -= self.ticket.cost();
         let mut state = self.window.state.lock();
         state.closed += self.ticket.cost();
+        if self.drains_before < state.drains {
+            state.draining -= self.ticket.cost();
+        }
         if let Some(latency) = self.latency
             && state.opened - self.closed_before <= self.window.narrow / 2
             && self.closed_before >= state.closed_at_last_sample

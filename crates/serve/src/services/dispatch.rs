@@ -99,6 +99,8 @@ pub(crate) fn handler(method: Method) -> Handler {
         Method::ExaminationCollect => unary!(super::doctor::collect),
         Method::RulesList => unary!(super::rules::list),
         Method::RulesHold => unary!(super::rules::hold),
+        Method::RulesConfirm => unary!(super::rules::confirm),
+        Method::RevisionsRaise => unary!(super::revisions::raise),
         Method::DoctorSeries => unary!(super::doctor::series),
         Method::PastTimes => unary!(explore::times),
         Method::UsageActivity => unary!(usage::activity),

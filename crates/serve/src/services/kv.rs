@@ -15,11 +15,13 @@ use crate::services::range::PendingRange;
 use crate::services::read_only_txn::ReadOnlyTxn;
 use crate::services::{check, fill_revision};
 use crate::status::status;
+use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 use grpc::Status;
+use mvcc::KeyRange;
 use server::{CancelOnDrop, Cancellation, Server};
 use tokio::sync::oneshot;
 
@@ -67,6 +69,10 @@ pub(crate) fn txn(
         return reject(server, error, done);
     }
     if !apply::is_read_only(&request) {
+        // Members of etcd know no gaps, so this cannot be checked when the entry is applied.
+        if reads_in_gap(server, &request) {
+            return done(Err(api::Error::Compacted.into()));
+        }
         return resources.write(request, caller, cancellation, done);
     }
     let slow_log = resources.slow_log(Method::Txn, &caller.connection);
@@ -79,6 +85,18 @@ pub(crate) fn txn(
         done(result);
     };
     resources.read(ReadOnlyTxn::new(request, slow_log), serializable, caller, done);
+}
+
+/// Returns true if a range in any branch has a revision of another past.
+fn reads_in_gap(server: &Server, txn: &TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
+        Some(Op::RequestRange(range)) if range.revision > 0 => {
+            let keys = KeyRange::new(&range.key, &range.range_end);
+            server.view().gaps().hide(range.revision, Some(keys))
+        }
+        Some(Op::RequestTxn(nested)) => reads_in_gap(server, nested),
+        _ => false,
+    })
 }
 
 /// Reads keys. A large response can be returned as `Delivered::Parts`: it is still one gRPC message,

@@ -126,6 +126,8 @@ impl Resources {
             );
             return Err(api::Error::TooManyRequests.into());
         };
+        // The write is open, so it either sees a new freeze, or delays the confirmation of that freeze.
+        self.freezes.check(&self.server, request, &prepared.identity, self.is_undo)?;
         Ok(Admission::InWindow(prepared, open))
     }
 

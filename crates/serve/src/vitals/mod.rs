@@ -293,8 +293,7 @@ impl Vitals {
             seconds_since_compaction: end
                 .seconds
                 .min((end.time / 1000 - server.metrics().compactions.last.get()) as f64),
-            old_revisions: (view.revision()
-                - view.compact_revision().max(1)
+            old_revisions: (view.gaps().distance(view.compact_revision().max(1), view.revision())
                 - view.count(mvcc::KeyRange::ALL))
             .max(0) as f64,
             certificates,
@@ -363,6 +362,7 @@ impl Vitals {
             has_continuous_backup: config.backup.is_some(),
             backup_lag_seconds: backup.lag.as_secs_f64(),
             backup_error: backup.last_error,
+            backup_lost_writes: backup.lost_writes.unwrap_or_default(),
             backup_conflict: backup.conflict.unwrap_or_default(),
             ..FactsResponse::default()
         }

@@ -201,16 +201,9 @@ impl Files {
         let log_term = last_applied.map_or(self.start.record.term(), Entry::term);
         recover::check_same_history(dirs, &self.restored.machine, log_term)?;
         self.save_proven_commit()?;
-        if intent.is_forced()
-            && self.term() > 0
-            && force_new_cluster::remove_others(
-                config,
-                &self.restored.machine,
-                &mut self.wal,
-                &self.contents,
-                id,
-            )?
-        {
+        if intent.is_forced() && self.term() > 0 {
+            let machine = &self.restored.machine;
+            force_new_cluster::remove_others(config, machine, &mut self.wal, &self.contents, id)?;
             self.wal.close()?;
             drop(self.restored);
             self = Self::read(config, dirs)?;

@@ -2,16 +2,17 @@
 //! entries that it knows to be committed, and the later ones up to the next membership change. Any of these may have been
 //! acknowledged, because a log records the commit index late. One of two voters keeps its whole log.
 //!
-//! This module appends log entries that remove all other members, and marks these entries as committed. The member
-//! applies them like other entries, so that the store, snapshots and raft agree. The new entries have a new term. They
-//! replace the entries that are not kept.
+//! This module appends log entries that raise the revision and remove all other members, and marks these entries as
+//! committed. The member applies them like other entries, so that the store, snapshots, backups and raft agree. The new
+//! entries have a new term. They replace the entries that are not kept.
 //!
 //! This is not safe while other members run: they have the same cluster id, and may have acknowledged entries that this
 //! member never received.
 //!
 //! Source: etcd `server/etcdserver/bootstrap.go: bootstrapWALFromSnapshot`.
 //!
-//! Compat: etcd drops all entries after the saved commit index. Quorate also differs from it for learners.
+//! Compat: etcd drops all entries after the saved commit index, and uses their revisions again. Quorate also differs from
+//! it for learners.
 //! - If another member is a learner, Quorate removes it. etcd keeps it if a snapshot lists it.
 //! - If this member is a learner, Quorate promotes it to a voter. etcd does not.
 
@@ -26,7 +27,7 @@ use std::collections::BTreeMap;
 use tracing::{info, warn};
 use wal::{Contents, Wal};
 
-/// Makes `id` the only member. Returns true if the log has changed and must be read again.
+/// Makes `id` the only member, and raises the revision. The caller must read the log again.
 ///
 /// # Errors
 /// [`Fatal::Refused`] if the member was removed from the cluster; errors of the log.
@@ -36,13 +37,13 @@ pub(crate) fn remove_others(
     wal: &mut Wal,
     contents: &Contents,
     id: u64,
-) -> Result<bool, Fatal> {
+) -> Result<(), Fatal> {
     let hard_state = contents.hard_state;
     // Applied entries are committed, even if the saved commit index is lower.
     let commit = hard_state.commit().max(machine.consistent_index()).min(wal.last_index());
     let had_others = members_at(machine, &contents.entries, commit).len() > 1;
-    let commit = advance_commit_while_in_every_quorum(machine, &contents.entries, commit, id);
-    let commit = advance_commit_to_next_change(&contents.entries, commit);
+    let certain = advance_commit_while_in_every_quorum(machine, &contents.entries, commit, id);
+    let commit = advance_commit_to_next_change(&contents.entries, certain);
     let members = members_at(machine, &contents.entries, commit);
     let Some(is_learner) = members.get(&id) else {
         let reason = format!(
@@ -52,10 +53,6 @@ pub(crate) fn remove_others(
         );
         return Err(Fatal::Refused { field: "force-new-cluster", reason });
     };
-    if members.len() == 1 && !is_learner && !had_others {
-        info!("--force-new-cluster: this is already the only member; remove the flag");
-        return Ok(false);
-    }
     // Promote the member first, because raft does not allow a configuration without a voter.
     let promotion =
         is_learner.then(|| change(ConfChangeType::ConfChangeAddNode, id, promote_context(id)));
@@ -64,31 +61,43 @@ pub(crate) fn remove_others(
         others.map(|other| change(ConfChangeType::ConfChangeRemoveNode, *other, Bytes::new()));
     // A crash can keep entries, and lose the hard state with their term.
     let term = hard_state.term().max(contents.entries.last().map_or(0, Entry::term)) + 1;
-    let entries: Vec<Entry> = (commit + 1..)
+    let end = |index: u64| contents.entries.partition_point(|entry| entry.index() <= index);
+    let kept = &contents.entries[..end(commit)];
+    // A member that has just continued without its log already has such an entry.
+    let has_raise = kept.last().is_some_and(|last| {
+        last.index() > machine.consistent_index()
+            && apply::raise_in(last.data()).is_some_and(|raise| raise.members == [id])
+    });
+    let raise =
+        (!has_raise).then(|| apply::raise_after_loss(id, &kept[end(certain)..], commit + 1, term));
+    let changes = (commit + 1 + u64::from(raise.is_some())..)
         .zip(promotion.into_iter().chain(removals))
         .map(|(index, change)| Entry {
             r#type: Some(EntryType::EntryConfChange.into()),
             term: Some(term),
             index: Some(index),
             data: Some(change.encode_to_vec().into()),
-        })
-        .collect();
+        });
+    let entries = Vec::from_iter(raise.into_iter().chain(changes));
     let dropped = wal.last_index() - commit;
     let removed: Vec<String> =
         members.keys().filter(|other| **other != id).map(|id| format_id(*id)).collect();
-    warn!(
-        local_member_id = format_id(id),
-        name = config.name,
-        commit_index = commit,
-        dropped_entries = dropped,
-        removed_members = ?removed,
-        "--force-new-cluster: continuing as the only member with the entries in its log. Writes that only \
-         other members had are lost, and so are entries after a membership change that is not known to be committed; \
-         never start those members again with their old data"
-    );
+    if members.len() == 1 && !is_learner && !had_others {
+        info!("--force-new-cluster: this is already the only member; remove the flag");
+    } else {
+        warn!(
+            local_member_id = format_id(id),
+            name = config.name,
+            commit_index = commit,
+            dropped_entries = dropped,
+            removed_members = ?removed,
+            "--force-new-cluster: continuing as the only member with the entries in its log. Writes that only \
+             other members had are lost, and so are entries after a membership change that is not known to be committed; \
+             never start those members again with their old data"
+        );
+    }
     let new_commit = Some(entries.last().map_or(commit, Entry::index));
-    wal.save(&HardState { term: Some(term), vote: Some(id), commit: new_commit }, &entries)?;
-    Ok(true)
+    Ok(wal.save(&HardState { term: Some(term), vote: Some(id), commit: new_commit }, &entries)?)
 }
 
 /// Returns the last index to keep, which is at least `commit`. While `id` is one of at most two voters, no entry is
@@ -265,6 +274,9 @@ mod tests {
             let keys = range.records.into_iter().map(|kv| apply::decode_record(kv).key);
             let expected = ["new-0", "new-1", "new-2"].into_iter().take(number + 1);
             assert!(keys.eq(expected.chain(["old", "open"])), "start {number}");
+            let view = single.member.view();
+            let gaps = Vec::from_iter(view.gaps().list().iter().map(|gap| (gap.common, gap.last)));
+            assert_eq!(gaps, [(2, 4)], "another leader may have used the revisions 3 and 4");
         }
         let dropped = format!("dropped_entries=0 removed_members={removed:?}");
         let warnings = logs.take(Level::WARN);
@@ -311,9 +323,9 @@ mod tests {
             let result = single.member.with_machine(|machine| {
                 remove_others(&Config::default(), machine, &mut wal, &contents, own)
             });
-            assert_eq!(result.expect("the member was not removed"), removed > 0, "{tail:?}");
-            assert_eq!(wal.last_index(), applied + kept + removed, "{tail:?}");
-            assert!(removed == 0 || wal.hard_state().term() == 4, "{tail:?}");
+            result.expect("the member was not removed");
+            assert_eq!(wal.last_index(), applied + kept + 1 + removed, "{tail:?}");
+            assert_eq!(wal.hard_state().term(), 4, "{tail:?}");
         }
     }
 
@@ -344,7 +356,10 @@ mod tests {
                 },
             );
             assert!(single.member.raft().leads, "removal: {has_removal}");
-            assert_eq!(single.member.view().revision(), 2, "removal: {has_removal}");
+            // No other leader can have replaced the put.
+            let view = single.member.view();
+            let gaps = Vec::from_iter(view.gaps().list().iter().map(|gap| (gap.common, gap.last)));
+            assert_eq!((gaps, view.revision()), (vec![(2, 2)], 1_000_000_002), "{has_removal}");
         }
     }
 

@@ -58,18 +58,16 @@ pub(crate) fn check_same_history(
     Err(Fatal::Refused { field: "wal-dir", reason })
 }
 
-/// Like [`check_same_history`], for a log that ends before the store. The store has continued from its newest snapshot,
-/// so the log's later entries exist nowhere else.
+/// Like [`check_same_history`], for a log that ends before the store. The store has continued from its newest snapshot
+/// with a term of that log, so the log's later entries exist nowhere else.
 pub(super) fn check_nothing_is_dropped(
     dirs: &Dirs,
     machine: &StateMachine,
     log_end: u64,
     log_term: u64,
 ) -> Result<(), Fatal> {
-    match dirs.snapshotter().load() {
-        Ok(fork) if fork.term() <= log_term && fork.index() < log_end => {
-            check_same_history(dirs, machine, log_term)
-        }
+    match dirs.snapshotter().load_until_term(log_term) {
+        Ok(fork) if fork.index() < log_end => check_same_history(dirs, machine, log_term),
         _ => Ok(()),
     }
 }

@@ -9,6 +9,7 @@ use member::Cluster;
 use prost::Message as _;
 use raftpb::wal::Metadata;
 use raftpb::{Entry, HardState, Snapshot, SnapshotMetadata};
+use std::borrow::Cow;
 use std::sync::Arc;
 use tracing::warn;
 use wal::Wal;
@@ -93,7 +94,7 @@ pub(crate) struct Tail<'a> {
 }
 
 /// Replaces the log, if there is one, by a log that starts at the last entry of `store`. The old files stay, with the
-/// suffix `.broken`.
+/// suffix `.broken`. If entries may be lost, the new log ends with a raise of the revision.
 pub(crate) fn restart(
     dirs: &Dirs,
     metadata: Metadata,
@@ -105,10 +106,17 @@ pub(crate) fn restart(
     if last_term > state.term() {
         state = HardState { term: Some(last_term), vote: None, ..state };
     }
+    let (mut entries, last_index) = (Cow::from(entries), index + entries.len() as u64);
+    state.commit = Some(state.commit().clamp(index, last_index));
     if !is_complete {
         state = HardState { term: Some(state.term().max(1) + SKIPPED_TERMS), vote: None, ..state };
+        let committed = entries.partition_point(|entry| entry.index() <= state.commit());
+        let is_alone = only_member(&store.cluster).is_some();
+        let uncertain = if is_alone { &[] } else { &entries[committed..] };
+        let raise =
+            apply::raise_after_loss(metadata.node_id(), uncertain, last_index + 1, state.term());
+        entries.to_mut().push(raise);
     }
-    state.commit = Some(state.commit().clamp(index, index + entries.len() as u64));
     let (index, term, conf_state) = (Some(index), Some(term), Some(store.cluster.conf_state()));
     dirs.snapshotter().save_snap(&Snapshot {
         data: Some(member::v2_store_json(&store.cluster).into()),
@@ -121,7 +129,7 @@ pub(crate) fn restart(
         &dirs.wal,
         &metadata.encode_to_vec(),
         &start,
-        entries,
+        &entries,
         &state,
     )?)
 }

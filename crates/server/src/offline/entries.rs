@@ -24,6 +24,9 @@ pub(super) fn incompatibility_with(release: Version, entry: &Entry) -> Option<St
         let has_old_api = release < V3_6;
         return (!has_old_api).then(|| "a request of etcd's old API (v2)".to_owned());
     };
+    if request.revision_raise.is_some() {
+        return Some("it raises the revision".to_owned());
+    }
     if let Some(set) = &request.cluster_version_set
         && Version::parse(&set.ver).is_ok_and(|version| version > release)
     {

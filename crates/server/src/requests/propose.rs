@@ -17,7 +17,7 @@ use crate::shared::Shared;
 use crate::shared::waiters::{
     CancelOnDrop, Cancellation, Outcome, RequestKind, RequestResult, Waiter,
 };
-use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
+use api::etcdserverpb::{InternalRaftRequest, RequestHeader, RevisionRaise};
 use apply::{Op, Reply};
 use bytes::Bytes;
 use crossbeam_channel::TrySendError;
@@ -81,6 +81,17 @@ impl Server {
             self.shared.requests.deferred_reads.request(id);
             Input::Propose { id, data }
         });
+    }
+
+    /// Raises the revision, if this member leads, and the cluster has no other members than those in `raise`.
+    ///
+    /// # Errors
+    /// Those of [`Server::propose`], and `NotLeader`.
+    pub async fn raise_revision(&self, raise: RevisionRaise) -> Result<Reply, Error> {
+        let (waiter, result) = waiter();
+        let request = InternalRaftRequest { revision_raise: Some(raise), ..<_>::default() };
+        self.shared.submit_as_leader(request, waiter);
+        result_of(result).await
     }
 
     /// Passes an input to the driver without waiting.

@@ -463,6 +463,11 @@ impl Member {
         self.shared().submit(request, waiter)
     }
 
+    /// Proposes a request that only a leader may propose.
+    pub fn submit_as_leader(&self, request: InternalRaftRequest, waiter: Waiter) -> u64 {
+        self.shared().submit_as_leader(request, waiter)
+    }
+
     /// Returns the user with these credentials, or `None` if this member must first apply more entries.
     ///
     /// # Errors

@@ -289,6 +289,14 @@ impl<O: EventHandler> ApplyStage<O> {
             }
             Err(error) => return Err(fatal(error)),
         };
+        if apply::raise_in(entry.data()).is_some() {
+            // New members need a snapshot in its place, and so does another program that continues with these files.
+            snapshot::request_snapshot(&self.shared);
+        }
+        if let Some(Ok(Reply::Raised { from, to })) = applied.as_ref().map(|applied| &applied.reply)
+        {
+            tracing::info!(from, to, "raised the revision");
+        }
         let op = applied.as_ref().map(|applied| applied.op);
         if matches!(op, None | Some(Op::ClusterVersionSet | Op::ClusterMemberAttrSet)) {
             self.shared.v2_keys.apply(entry);
@@ -410,7 +418,11 @@ impl<O: EventHandler> ApplyStage<O> {
         self.shared.publish_cluster(&self.machine);
         snapshot::request_for_version(shared, version_before, self.machine.cluster().version());
         let changed = self.machine.take_changes();
-        if changed.iter().flat_map(|txn| &txn.list).any(|change| usage::rule::is_key(&change.key)) {
+        if changed
+            .iter()
+            .flat_map(|txn| &txn.list)
+            .any(|change| usage::reserved::is_enforced(&change.key))
+        {
             shared.rules_changed();
         }
         let compacted = self.machine.mvcc().compact_revision();

@@ -7,6 +7,7 @@
 //! Source: etcd `server/etcdserver/api/v3compactor`.
 
 use crate::config::AutoCompaction;
+use mvcc::Gaps;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -85,11 +86,17 @@ impl Compactor {
 
     /// Returns the revision to compact now, if any. `revision` is the current revision. If a revision is returned, the
     /// caller must report the result with [`Compactor::compacted`] before it calls this function again.
-    pub(crate) fn step(&mut self, now: Duration, revision: i64, is_leader: bool) -> Option<i64> {
+    pub(crate) fn step(
+        &mut self,
+        now: Duration,
+        revision: i64,
+        gaps: &Gaps,
+        is_leader: bool,
+    ) -> Option<i64> {
         if now < self.wake_at {
             return None;
         }
-        let due = if is_leader { self.due_revision(now, revision) } else { None };
+        let due = if is_leader { self.due_revision(now, revision, gaps) } else { None };
         if due.is_none() {
             self.record(now, revision);
         }
@@ -97,7 +104,7 @@ impl Compactor {
     }
 
     /// Returns the revision to compact, if it is time for a compaction.
-    fn due_revision(&self, now: Duration, revision: i64) -> Option<i64> {
+    fn due_revision(&self, now: Duration, revision: i64, gaps: &Gaps) -> Option<i64> {
         match self.keep {
             AutoCompaction::Periodic(period) => {
                 // Compat: if the period is longer than an hour, only the first compaction waits for the whole period.
@@ -110,7 +117,7 @@ impl Compactor {
                 is_due.then_some(oldest)
             }
             AutoCompaction::Revision(keep) => {
-                let oldest = revision.saturating_sub(keep);
+                let oldest = gaps.before(revision, keep);
                 (oldest > 0 && oldest != self.last_compacted).then_some(oldest)
             }
         }
@@ -158,7 +165,9 @@ mod tests {
         let mut compactions = Vec::new();
         while compactor.wake_at() <= MINUTE * minutes {
             let now = compactor.wake_at();
-            if let Some(revision) = compactor.step(now, minute(now), is_leader(minute(now))) {
+            if let Some(revision) =
+                compactor.step(now, minute(now), Gaps::NONE, is_leader(minute(now)))
+            {
                 compactions.push((minute(now), revision));
                 compactor.compacted(Some(revision), now, minute(now));
             }
@@ -188,7 +197,7 @@ mod tests {
             Compactor::new(AutoCompaction::Periodic(10 * MINUTE), Duration::ZERO, 100);
         compactor.recall(|age| (age <= 7 * MINUTE).then(|| 100 - age.as_secs().cast_signed() / 60));
         assert_eq!(
-            [1, 2, 3].map(|minute| compactor.step(MINUTE * minute, 100, true)),
+            [1, 2, 3].map(|minute| compactor.step(MINUTE * minute, 100, Gaps::NONE, true)),
             [None, None, Some(93)]
         );
     }
@@ -206,24 +215,28 @@ mod tests {
         let mut compactor =
             Compactor::new(AutoCompaction::Periodic(10 * MINUTE), Duration::ZERO, 1);
         for minute in 1..10 {
-            assert_eq!(compactor.step(MINUTE * minute, 5, true), None);
+            assert_eq!(compactor.step(MINUTE * minute, 5, Gaps::NONE, true), None);
         }
-        assert_eq!(compactor.step(MINUTE * 10, 6, true), Some(1));
+        assert_eq!(compactor.step(MINUTE * 10, 6, Gaps::NONE, true), Some(1));
         compactor.compacted(None, MINUTE * 10, 6);
-        assert_eq!(compactor.step(MINUTE * 11, 7, true), Some(1));
+        assert_eq!(compactor.step(MINUTE * 11, 7, Gaps::NONE, true), Some(1));
         compactor.compacted(None, MINUTE * 11, 7);
         // Revision 1 has been dropped from the records by now, so the next attempt uses a later one.
-        assert_eq!(compactor.step(MINUTE * 12, 8, true), Some(5));
+        assert_eq!(compactor.step(MINUTE * 12, 8, Gaps::NONE, true), Some(5));
     }
 
     #[test]
     fn the_same_revision_is_not_compacted_twice() {
         let mut compactor = Compactor::new(AutoCompaction::Revision(10), Duration::ZERO, 1);
-        assert_eq!(compactor.step(MINUTE, 100, true), None, "no check is due");
-        assert_eq!(compactor.step(MINUTE * 5, 10, true), None, "all revisions are kept");
-        assert_eq!(compactor.step(MINUTE * 10, 25, true), Some(15));
+        assert_eq!(compactor.step(MINUTE, 100, Gaps::NONE, true), None, "no check is due");
+        assert_eq!(
+            compactor.step(MINUTE * 5, 10, Gaps::NONE, true),
+            None,
+            "all revisions are kept"
+        );
+        assert_eq!(compactor.step(MINUTE * 10, 25, Gaps::NONE, true), Some(15));
         compactor.compacted(Some(15), MINUTE * 10, 25);
-        assert_eq!(compactor.step(MINUTE * 15, 25, true), None);
-        assert_eq!(compactor.step(MINUTE * 20, 26, true), Some(16));
+        assert_eq!(compactor.step(MINUTE * 15, 25, Gaps::NONE, true), None);
+        assert_eq!(compactor.step(MINUTE * 20, 26, Gaps::NONE, true), Some(16));
     }
 }

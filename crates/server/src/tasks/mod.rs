@@ -139,9 +139,11 @@ pub(crate) async fn compact(server: Server, retention: AutoCompaction) {
     }
     loop {
         tokio::time::sleep(compactor.wake_at().saturating_sub(shared.now())).await;
-        let Some(revision) = compactor.step(shared.now(), revision_now(), shared.leads()) else {
-            continue;
-        };
+        let (view, leads) = (server.view(), shared.leads());
+        let due = compactor.step(shared.now(), mvcc::Read::revision(&view), view.gaps(), leads);
+        // A view keeps the index of its moment in memory.
+        drop(view);
+        let Some(revision) = due else { continue };
         let began = shared.now();
         log_compaction(retention, revision, "starting", None);
         let request = CompactionRequest { revision, physical: false };

@@ -131,7 +131,8 @@ async fn defragment(shared: &Shared) -> Option<()> {
 /// Returns `None` after a failure.
 async fn compact_older_half(server: &Server, bytes_min: u64) -> Option<()> {
     let (view, started) = (server.view(), Instant::now());
-    let revision = (view.compact_revision() + 1).midpoint(view.revision());
+    let (gaps, present) = (view.gaps(), view.revision());
+    let revision = gaps.before(present, gaps.distance(view.compact_revision(), present) / 2);
     if total_sizes(view).await?.old_bytes < bytes_min {
         // The visits of all keys may take a small part of the time.
         sleep(started.elapsed() * 20).await;

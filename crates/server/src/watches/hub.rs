@@ -14,7 +14,8 @@
 //! - a watcher receives each matching change since its start revision once, and in order;
 //! - all matching changes of a transaction are sent in one response, and nothing is sent between its parts;
 //! - the responses for a watcher have this order: its creation, its events, its cancellation;
-//! - a watcher whose next revision was compacted is canceled, and receives no further events.
+//! - a watcher whose next revision was compacted is canceled, and receives no further events. So is a watcher that starts
+//!   in the gap of a raise, even if it was created before the raise.
 //!
 //! Source: etcd server/storage/mvcc/watchable_store.go, server/etcdserver/api/v3rpc/watch.go.
 
@@ -356,7 +357,11 @@ impl<O: WatchOutbox> Hub<O> {
             // The first stream was opened while these changes were queued, and `start_at` skipped them.
             return;
         }
-        self.revision = changes.revision;
+        let first_skipped = std::mem::replace(&mut self.revision, changes.revision) + 1;
+        if first_skipped < changes.revision {
+            // The revision was raised. Watchers that have waited for a skipped revision are canceled in their turns.
+            self.make_lagging(first_skipped, first_skipped + 1);
+        }
         let matches = self.matches(changes);
         let mut all_events: BTreeMap<(usize, EventFilter), Option<Arc<WatchEvents>>> =
             BTreeMap::new();
@@ -422,10 +427,16 @@ impl<O: WatchOutbox> Hub<O> {
         }
         let first_missed = self.revision + 1;
         (self.revision, self.compacted) = (revision, compacted);
+        self.make_lagging(first_missed, i64::MIN);
+    }
+
+    /// Makes the synced watchers lag whose next revision is between `next_min` and the present one. They continue at
+    /// `first_missed` or later.
+    fn make_lagging(&mut self, first_missed: i64, next_min: i64) {
         let mut now_lagging = Vec::new();
         for (id, stream) in &mut self.streams {
             for (watch_id, watcher) in &mut stream.watchers {
-                if watcher.synced && watcher.next <= revision {
+                if watcher.synced && (next_min..=self.revision).contains(&watcher.next) {
                     watcher.synced = false;
                     watcher.next = watcher.next.max(first_missed);
                     now_lagging.push(((*id, *watch_id), watcher.options.clone()));

@@ -141,6 +141,14 @@ impl Snapshotter {
         })
     }
 
+    /// Returns the newest readable snapshot whose term is at most `term_max`.
+    ///
+    /// # Errors
+    /// The same as [`Snapshotter::load`].
+    pub fn load_until_term(&self, term_max: u64) -> Result<raftpb::Snapshot> {
+        self.load_matching(|term, _| term <= term_max)
+    }
+
     /// Deletes the oldest `.snap` files until `max` remain. Received databases are kept, because the member may not
     /// have imported all of them into its store yet. [`Snapshotter::release_snap_dbs`] deletes those.
     ///

@@ -297,8 +297,8 @@ async fn a_follower_that_differs_repairs_itself_once_a_majority_contradicts_it()
     let mut cluster = start_cluster(&subject(), &[]);
     let (leader, follower, _) = alter_follower(&mut cluster).await;
     let leader_id = wait_for_status(&cluster.members[leader]).await.leader;
-    cluster.members[follower].restart();
     cluster.members[3 - leader - follower].kill();
+    cluster.members[follower].restart();
     let altered = &mut cluster.members[follower];
     let report = wait_for_log(altered, "has applied different changes").await;
     assert!(report.contains(&format!(r#""remote-peer-id":"{leader_id:x}""#)), "{report}");
@@ -315,9 +315,9 @@ async fn the_doctor_reports_a_difference_until_the_member_is_removed() {
     }
     let mut cluster = start_cluster(&subject(), &["--strict-reconfig-check=false"]);
     let (leader, follower, id) = alter_follower(&mut cluster).await;
-    cluster.members[follower].restart();
     // With a majority against it, the follower would repair itself.
     cluster.members[3 - leader - follower].kill();
+    cluster.members[follower].restart();
     let endpoint = format!("--endpoints={}", cluster.members[leader].client_address());
     let ctl = |line: &str| {
         let mut command = std::process::Command::new(subject().path);

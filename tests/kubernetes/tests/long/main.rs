@@ -5,3 +5,4 @@ mod continuous_backup;
 mod cut_off_member;
 mod full_store;
 mod helm;
+mod revisions;

@@ -137,7 +137,7 @@ async fn content(server: &Server, expected: &Value) -> Value {
     let members =
         list.members.iter().map(|member| (member.name.clone(), json!(member.peer_urls[0])));
     let ids: Vec<_> = list.members.iter().map(|member| format!("{:x}", member.id)).collect();
-    json!({
+    let mut content = json!({
         "cluster": format!("{:x}", list.header.expect("the response has a header").cluster_id),
         "members": members.collect::<Map<_, _>>(),
         "ids": ids,
@@ -148,7 +148,16 @@ async fn content(server: &Server, expected: &Value) -> Value {
         "history": history(server, compacted.max(0) + 1, revision).await,
         "leases": leases(server).await,
         "answered": later_writes(&now, revision, &expected["answered"]),
-    })
+    });
+    for (key, revisions) in expected["gaps"].as_object().into_iter().flatten() {
+        let mut in_gaps = Vec::new();
+        for revision in revisions.as_array().into_iter().flatten().filter_map(Value::as_i64) {
+            let read = pb::RangeRequest { key: key.clone().into(), revision, ..Default::default() };
+            in_gaps.extend(kv.range(read).await.is_err().then_some(revision));
+        }
+        content["gaps"][key] = in_gaps.into();
+    }
+    content
 }
 
 fn digest(kvs: &[KeyValue]) -> String {

@@ -27,7 +27,7 @@ fn root_with_timeout(members: &[Server], call_timeout: Duration) -> Client {
         .expect("the settings are valid")
 }
 
-async fn wait_for_version(cluster: &Cluster, minor: &str) {
+pub(crate) async fn wait_for_version(cluster: &Cluster, minor: &str) {
     for member in &cluster.members {
         eventually("the version is set", async || {
             let versions =

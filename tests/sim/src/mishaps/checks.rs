@@ -22,9 +22,14 @@ const PROGRESS: &str = "a majority of intact voters makes progress";
 const WITNESS_TIME: Ticks = ELECTION_TICKS as Ticks;
 
 pub(super) fn writes_in(view: &mvcc::View) -> Result<Writes, mvcc::Error> {
+    writes_up_to(view, i64::MAX)
+}
+
+pub(super) fn writes_up_to(view: &mvcc::View, revision: i64) -> Result<Writes, mvcc::Error> {
     let all =
         view.range(&RangeQuery { key: "0".into(), range_end: "a".into(), ..<_>::default() })?;
     let mut records: Vec<_> = all.records.into_iter().map(apply::decode_record).collect();
+    records.retain(|record| record.create_revision <= revision);
     records.sort_by_key(|record| record.create_revision);
     Ok(records.iter().filter_map(|record| str::from_utf8(&record.key).ok()?.parse().ok()).collect())
 }
@@ -57,6 +62,7 @@ impl World {
 
     /// Checks a message that reaches its receiver.
     pub(super) fn check_message(&mut self, from: usize, to: usize, message: &Message) {
+        self.check_raises_in(message);
         let is_vote = message.r#type() == MessageType::MsgVoteResp;
         let is_acknowledgement = message.r#type() == MessageType::MsgAppResp && message.index() > 0;
         if message.reject() || !(is_vote || is_acknowledgement) {

@@ -101,6 +101,7 @@ impl World {
         let count = self.rng.pick(&[1, 1, 1, 2, size - 1, size]);
         let several = (0..count).map(|offset| (n + offset) % size);
         self.note(format_args!("{mishap:?}: host {n}, count {count}"));
+        self.watchers.has_other_mishap |= !matches!(mishap, Mishap::Force | Mishap::Removal);
         match mishap {
             Mishap::LostDisks => several.for_each(|n| {
                 self.coverage.hit(Point::LostDisks);

@@ -13,6 +13,7 @@ mod host;
 mod links;
 mod neighbours;
 mod starts;
+mod watchers;
 mod world;
 
 use crate::seeds::{Summary, run_all_in, run_in};

@@ -2,6 +2,7 @@
 
 use super::coverage::{Coverage, Point};
 use super::host::{Host, Process, Ticks, Writes};
+use super::watchers::Watchers;
 use crate::oracle::Violation;
 use crate::rng::Rng;
 use crate::seeds::Simulated;
@@ -54,6 +55,7 @@ pub(super) struct World {
     pub has_damage: bool,
     /// The requests that have succeeded, with their hosts.
     results: Arc<Mutex<Vec<(usize, Request)>>>,
+    pub watchers: Watchers,
     pub coverage: Coverage,
     violation: Option<Violation>,
     trace: Trace,
@@ -81,7 +83,7 @@ impl Simulated for World {
         let mut rng = Rng::new(seed);
         let size = rng.pick(&[2, 3, 3, 3, 3, 5]);
         let has_grown = rng.per_mille(300);
-        Self::of_size(size, has_grown, rng, traced)
+        Self { watchers: Watchers::new(seed), ..Self::of_size(size, has_grown, rng, traced) }
     }
 
     fn run(&mut self) {
@@ -89,6 +91,7 @@ impl Simulated for World {
         while self.now < FAULT_PHASE && self.violation.is_none() {
             self.inject_faults(mishaps.get(&self.now).copied());
             self.tick();
+            self.raise_and_watch();
         }
         self.end_faults();
         while self.serving.len() < self.size && self.violation.is_none() {
@@ -175,6 +178,7 @@ impl World {
             has_lost_write: false,
             has_damage: false,
             results: Arc::default(),
+            watchers: Watchers::new(0),
             coverage: Coverage::default(),
             violation: None,
             trace: Trace::new(traced),

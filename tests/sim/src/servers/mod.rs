@@ -33,7 +33,7 @@ mod storage;
 mod surroundings;
 mod torn_writes;
 mod uplinks;
-mod watchers;
+pub(crate) mod watchers;
 mod watches;
 mod world;
 

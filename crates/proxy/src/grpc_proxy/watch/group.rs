@@ -10,7 +10,7 @@
 
 use super::client_watch::{ClientWatch, Phase, ProgressRequest, revision_of};
 use super::commands::{Command, Commands};
-use super::watches::{WatchRange, Watches};
+use super::watches::{Checked, WatchRange, Watches};
 use bytes::Bytes;
 use client::pb::WatchResponse;
 use client::{Error, Watcher};
@@ -105,12 +105,15 @@ async fn run(watches: Arc<Watches>, range: WatchRange, commands: Commands) {
         if check.is_none() && !group.unchecked.is_empty() {
             group.checking = std::mem::take(&mut group.unchecked);
             let serializable = !group.needs_latest_revision();
-            check = Some(Box::pin(watches.check_access(&range, serializable)));
+            // The others get a separate watch in any case.
+            let starts = group.checking.iter().map(|watch| watch.next_revision);
+            let starts = starts.filter(|start| *start >= group.history_start).collect();
+            check = Some(Box::pin(watches.check(&range, serializable, starts)));
         }
         let response = tokio::select! {
-            revision = async { check.as_mut().expect("it was started").await }, if check.is_some() => {
+            checked = async { check.as_mut().expect("it was started").await }, if check.is_some() => {
                 check = None;
-                group.finish_check(&watches, &range, revision);
+                group.finish_check(&watches, &range, checked);
                 // Requests that have waited for these watchers are repeated at once.
                 group.next_progress_request = Instant::now();
                 continue;
@@ -176,14 +179,18 @@ impl Group {
         &mut self,
         watches: &Arc<Watches>,
         range: &WatchRange,
-        revision: Result<i64, Error>,
+        checked: Result<Checked, Error>,
     ) {
         for mut watch in std::mem::take(&mut self.checking) {
-            match &revision {
-                Ok(revision) => {
+            match &checked {
+                Ok(Checked { revision, doubtful }) => {
                     // The shared watch had started before the revision was requested, so it reports all later events.
                     if self.history_start == 0 {
                         self.history_start = revision + 1;
+                    }
+                    if doubtful.contains(&watch.next_revision) {
+                        self.share_or_separate(watches, range, watch, false);
+                        continue;
                     }
                     if watch.next_revision <= 0 {
                         watch.next_revision = revision + 1;

@@ -5,8 +5,9 @@ use super::super::counters::Counters;
 use super::commands::Commands;
 use bytes::Bytes;
 use client::{Client, Kv, Namespace, Result, Watcher, pb};
+use futures_util::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// The key that identifies a group in `Watches`. All watches of a group have the same range and the same `prev_kv`.
@@ -16,6 +17,14 @@ pub(super) struct WatchRange {
     /// `range_end` of the request; empty for a single key.
     pub(super) end: Bytes,
     pub(super) prev_kv: bool,
+}
+
+/// The result of [`Watches::check`].
+pub(super) struct Checked {
+    /// The member's revision.
+    pub(super) revision: i64,
+    /// The start revisions that follow no readable revision. They may be of another past, which only a member can tell.
+    pub(super) doubtful: BTreeSet<i64>,
 }
 
 /// The watches of all clients with the same token, or of those without one.
@@ -61,17 +70,34 @@ impl Watches {
         }
     }
 
-    /// Counts the keys of `range` at a member, and returns the revision of the response. With `serializable`, the
-    /// member needs no leader, but the revision can be older than the cluster's.
+    /// Checks new watchers, which start at `starts`. With `serializable`, the member needs no leader, but the revision
+    /// can be older than the cluster's.
     ///
     /// # Errors
     /// Fails if the token is no longer valid, or if its user may not read, and thus not watch, the whole range.
-    pub(super) async fn check_access(&self, range: &WatchRange, serializable: bool) -> Result<i64> {
+    pub(super) async fn check(
+        &self,
+        range: &WatchRange,
+        serializable: bool,
+        starts: BTreeSet<i64>,
+    ) -> Result<Checked> {
+        let revision = self.count(range, serializable, 0).await?;
+        let checks = starts.into_iter().filter(|start| *start > 1).map(|start| async move {
+            let is_valid =
+                start - 1 == revision || self.count(range, serializable, start - 1).await.is_ok();
+            (!is_valid).then_some(start)
+        });
+        Ok(Checked { revision, doubtful: join_all(checks).await.into_iter().flatten().collect() })
+    }
+
+    /// Counts the keys of `range` at a member, and returns the revision in the response's header.
+    async fn count(&self, range: &WatchRange, serializable: bool, revision: i64) -> Result<i64> {
         let request = pb::RangeRequest {
             key: range.key.clone(),
             range_end: range.end.clone(),
             count_only: true,
             serializable,
+            revision,
             ..pb::RangeRequest::default()
         };
         let response = match self.namespace.as_str() {

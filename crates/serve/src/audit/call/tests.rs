@@ -54,10 +54,13 @@ fn rows() -> Vec<Row> {
         (Method::RulesList, Read),
         (Method::ExaminationCollect, Read),
         (Method::PastTimes, Read),
+        (Method::RulesConfirm, Read),
         (Method::UsageLeaseClients, Read),
     ];
     let hold = api::quoratepb::HoldRequest { key: "k".into(), value: "keys=1".into() };
     rows.push(row(Method::RulesHold, Change, &hold, r#"{"key":"k","limits":"keys=1"}"#));
+    let raise = api::quoratepb::RaiseRequest { amount: 5, above: 7, ..<_>::default() };
+    rows.push(row(Method::RevisionsRaise, Change, &raise, r#"{"amount":5,"above":7}"#));
     rows.extend(without_fields.map(|(method, class)| row(method, class, &(), "{}")));
     rows
 }

@@ -117,7 +117,8 @@ async fn start(
     let share = reader.resources.reserve_if_large(UNDO_BYTES, &reader.connection).await?;
     let (response, dry_run) = (UndoResponse::default(), request.dry_run);
     // The client did not send these transactions, so slow ones are not logged.
-    let resources = call.resources().for_inner_requests();
+    let mut resources = call.resources().for_inner_requests();
+    resources.is_undo = true;
     let caller = Caller { accepts_parts: false, ..call.caller().clone() };
     let call = Call::admit(&resources, &caller, Method::Txn).await?;
     let is_range = !request.range_end.is_empty();

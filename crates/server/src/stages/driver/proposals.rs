@@ -44,12 +44,23 @@ impl Driver {
     /// term.
     pub(super) fn propose_as_leader(&mut self, id: u64, data: Bytes, out: &mut Outbox) {
         let leads = self.raw.basic_status().soft_state.state == StateType::Leader;
-        if !leads || self.raw.propose(data).is_err() {
+        if leads && apply::raise_in(&data).is_some_and(|raise| !self.has_only(&raise.members)) {
+            let text = "the revision was not raised, because the members are changing: try again";
+            out.replies.push((id, Err(Error::Other(text.to_owned()))));
+        } else if !leads || self.raw.propose(data).is_err() {
             out.replies.push((id, Err(api::Error::NotLeader.into())));
         } else {
             // If the leader changes, `lost_proposals` determines which of the accepted proposals were lost.
             self.lost_proposals.proposal_accepted(id);
         }
+    }
+
+    /// Returns true if the next entry of this leader needs no other members than these. A raise reaches no others, and
+    /// could otherwise never commit.
+    fn has_only(&self, members: &[u64]) -> bool {
+        let mut has_others = self.raw.may_have_unapplied_change();
+        self.raw.with_progress(|id, _| has_others |= !members.contains(&id));
+        !has_others
     }
 
     /// Decides whether the leader delays `proposals` and `waiting_forwards` to collect a larger group

@@ -2,8 +2,8 @@
 
 use super::parts::UnfinishedResponse;
 use super::past::PastEvents;
-use super::{Hub, WatchItem, WatchOutbox, WatcherKey};
-use mvcc::{Read as _, View};
+use super::{Hub, WatchItem, WatchOutbox, Watcher, WatcherKey};
+use mvcc::{KeyRange, Read as _, View};
 use std::sync::Arc;
 
 /// The result of a watcher's turn.
@@ -14,6 +14,17 @@ enum Turn {
     Advanced,
     /// The watcher no longer lags.
     Last,
+}
+
+impl Watcher {
+    /// Returns the end of the gap in which the watcher starts, if it is still at its start.
+    fn gap_end(&self, view: &View) -> Option<i64> {
+        let (start, keys) = (
+            self.options.start_revision,
+            KeyRange::new(&self.options.key, &self.options.range_end),
+        );
+        view.gaps().end_for_watch(start, keys).filter(|_| self.next == start)
+    }
 }
 
 impl<O: WatchOutbox> Hub<O> {
@@ -59,6 +70,9 @@ impl<O: WatchOutbox> Hub<O> {
             return Ok(Turn::Blocked);
         }
         let Some(watcher) = stream.watchers.get_mut(&watch_id) else { return Ok(Turn::Last) };
+        if watcher.gap_end(view).is_some() {
+            return Err(mvcc::Error::Compacted);
+        }
         let (revision, compacted) = (self.revision, self.compacted.max(view.compact_revision()));
         let filter = watcher.options.event_filter(&stream.outbox);
         let cached =
@@ -107,7 +121,9 @@ impl<O: WatchOutbox> Hub<O> {
     /// response.
     fn cancel_unreadable(&mut self, (id, watch_id): WatcherKey, error: &mvcc::Error, view: &View) {
         let compact_revision = if matches!(error, mvcc::Error::Compacted) {
-            self.compacted.max(view.compact_revision()).max(1)
+            let watcher = self.streams.get(&id).and_then(|stream| stream.watchers.get(&watch_id));
+            let gap_end = watcher.and_then(|watcher| watcher.gap_end(view));
+            self.compacted.max(view.compact_revision()).max(gap_end.unwrap_or(1))
         } else {
             // A damaged record cannot be sent, and neither can later events.
             tracing::error!(

@@ -373,6 +373,9 @@
 - check: earlier-backup
   elsewhere: process/tests/process/production/worst_day.rs an_empty_cluster_does_not_hide_its_backup
 
+- check: lost-writes
+  elsewhere: process/tests/process/revisions.rs a_forced_member_reports_the_writes_in_its_backup
+
 - check: shared-backup
   elsewhere: process/tests/process/production/slips.rs both_doctors_report_a_host_that_returns_after_a_recovery
 

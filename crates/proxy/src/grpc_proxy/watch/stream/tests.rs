@@ -578,7 +578,7 @@ async fn a_future_start_revision_does_not_affect_other_clients() {
     other.request_progress();
     let progress = other.next().await;
     assert_eq!((progress.watch_id, progress.header.unwrap_or_default().revision), (-1, revision));
-    assert_eq!(creations(&server), 1);
+    assert_eq!(creations(&server), 2, "only a member can notice that a raise skips the start");
     assert!(future.frames.try_recv().is_err(), "no event or notification precedes the start");
 }
 

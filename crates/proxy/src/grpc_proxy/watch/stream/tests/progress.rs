@@ -26,7 +26,10 @@ async fn progress_never_moves_the_start_of_a_watch_backwards() {
     assert!(client.next().await.created);
     client.request_progress();
     sleep(Duration::from_secs(1)).await;
-    let revision = server.put("b", "2");
+    assert!(client.frames.try_recv().is_err(), "no progress precedes the start");
+    let revision = ["2", "3"].map(|value| server.put("b", value))[1];
+    sleep(Duration::from_secs(5)).await;
+    client.request_progress();
     assert_eq!(client.next().await.header.unwrap_or_default().revision, revision);
 }
 

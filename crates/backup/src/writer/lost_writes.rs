@@ -1,0 +1,40 @@
+//! Finds writes in the target that this cluster has lost: an earlier timeline of its history ends in the gap of a raise.
+
+use super::Context;
+use crate::feed::LostWrites;
+use crate::{Result, Timeline, block};
+use lineage::Relation;
+
+/// `timelines` has the newest last. `continued` is the one that this cluster continues.
+pub(super) fn find(
+    context: &Context,
+    timelines: &[Timeline],
+    continued: Option<&Timeline>,
+) -> Result<Option<LostWrites>> {
+    let (history, gaps) = {
+        let state = context.feed.lock();
+        (state.history.clone(), state.gaps.clone())
+    };
+    for other in timelines.iter().rev() {
+        let (id, end) = (other.id, other.end.revision);
+        let gap = gaps.list().iter().find(|gap| (gap.common + 1..gap.raised_to).contains(&end));
+        let Some(gap) = gap.filter(|_| Some(id) != continued.map(|own| own.id)) else { continue };
+        let last = block::last_block_if_intact(&*context.target, other.last_object)?;
+        let is_same_cluster = last.is_some_and(|last| {
+            let relation = last.header.beginning.map(|beginning| history.relation(&beginning));
+            last.header.cluster_id == context.header.cluster_id
+                && relation != Some(Relation::Different)
+        });
+        if is_same_cluster && !other.bases.is_empty() {
+            let (last, folder) = (gap.last, other.folder());
+            let location = go::shell_word(&context.feed.settings.location);
+            let text = format!(
+                "the cluster has continued after revision {last}, but the folder {folder} of the backup has changes up to \
+                 revision {end}. `quoratectl undo '' --prefix --from {location} --timeline {id:016x} --revision {end} \
+                 --dry-run --diff` shows how that state differs"
+            );
+            return Ok(Some(LostWrites { timeline: id, text }));
+        }
+    }
+    Ok(None)
+}
