@@ -2,7 +2,7 @@
 """Runs two PostgreSQL servers under Patroni, through failovers, restarts of the members, or a move from etcd.
 
     scripts/prepare patroni
-    /usr/bin/python3 tests/interop/patroni.py [--restarts] <program> [<rounds>] [<first port>]
+    /usr/bin/python3 tests/interop/patroni.py [--restarts | --force] <program> [<rounds>] [<first port>]
     /usr/bin/python3 tests/interop/patroni.py --move-from <etcd> [--users] <program>
 
 <program> is target/release/quorate, or an etcd. It runs as a cluster of three members. Patroni is that of the interpreter,
@@ -10,12 +10,14 @@ or the one in the folder `--patroni`. `pg_config` locates the programs of Postgr
 
 Each round kills the primary, and every second one the leader of the cluster too. The script prints the duration of each
 failover. With --restarts, each round changes the primary and then restarts all members in turn, which the new primary
-must survive. With --move-from, the members start as etcd and follow docs/migrating.md: the check, the trial learner and
+must survive. With --force, a member that lacks the last writes continues alone, and Patroni must obey it. With
+--move-from, the members start as etcd and follow docs/migrating.md: the check, the trial learner and
 the move. The primary must accept all writes. The script also fails if two primaries accept writes at the same time, or
 if a write is lost that both had.
 """
 
 import argparse
+import functools
 import json
 import os
 import pathlib
@@ -253,6 +255,38 @@ def restart_members(rounds: int, members: list[Member], nodes: list[Node]) -> No
         print(f"round {number + 1}: {primary.folder.name} is still the primary", flush=True)
 
 
+def force_member(members: list[Member], nodes: list[Node]) -> None:
+    def change_config(node: Node, text: str) -> bool:
+        body = json.dumps({"note": text}).encode()
+        request = urllib.request.Request(f"http://{HOST}:{node.api}/config", body, method="PATCH")
+        try:
+            urllib.request.urlopen(request, timeout=TIMEOUT).close()
+        except OSError:
+            return False
+        return True
+
+    def all_have(text: str) -> bool:
+        return all(text.encode() in get(node.api, "/config")[1] for node in nodes)
+
+    survivor, *others = members
+    survivor.stop()
+    for number in range(10):
+        wait("a change", functools.partial(change_config, nodes[0], f"lost-{number}"))
+    wait("the change at both nodes", lambda: all_have("lost-9"))
+    for member in others:
+        member.stop(signal.SIGKILL)
+    survivor.flags.append("--force-new-cluster")
+    survivor.start()
+    wait("a change after the forced start", lambda: change_config(nodes[0], "forced"))
+    wait("the change at both nodes", lambda: all_have("forced"))
+    wait("a primary and a replica", lambda: any(node.leads() for node in nodes) and any(node.follows() for node in nodes))
+    former, primary = sorted(nodes, key=lambda node: not node.leads())
+    former.switch_over(primary)
+    wait("a new primary", primary.leads)
+    wait("a replica again", former.follows)
+    print("after the forced start, both nodes have received a change, and a switchover has worked", flush=True)
+
+
 class Move:
     """The steps of docs/migrating.md, from a cluster of etcd."""
 
@@ -337,6 +371,7 @@ class Move:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--restarts", action="store_true")
+    parser.add_argument("--force", action="store_true")
     parser.add_argument("--move-from", type=pathlib.Path, help="the etcd that the members run first")
     parser.add_argument("--users", action="store_true", help="with --move-from: Patroni logs in with a password")
     parser.add_argument("--patroni", type=pathlib.Path, help="a folder with the package of another release")
@@ -373,6 +408,8 @@ def main() -> None:
         writer.start()
         if arguments.move_from:
             move.run(primary, writer)
+        elif arguments.force:
+            force_member(members, nodes)
         else:
             (restart_members if arguments.restarts else kill_primaries)(arguments.rounds, members, nodes)
         writer.ends = True

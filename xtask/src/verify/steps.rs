@@ -335,6 +335,7 @@ fn deployments(scale: f64) -> Vec<Step> {
         .build("scripts/prepare patroni")
         .build(PEERS)
         .run(r#"/usr/bin/python3 tests/interop/patroni_prepared.py "$QUORATE_BIN""#)
+        .run(r#"/usr/bin/python3 tests/interop/patroni.py --force "$QUORATE_BIN""#)
         .run(format!(
             r#"/usr/bin/python3 tests/interop/patroni.py --restarts "$QUORATE_BIN" {}"#,
             part(10, scale)
