@@ -53,6 +53,8 @@ limits::limit! {
 /// Those are much lower, so the client can distinguish both kinds in responses.
 const CLIENT_ID_BASE: i64 = 1 << 40;
 
+const IDS_REJECTED: &str = "unsupported options in watch request";
+
 /// The id in the request of a watch that continues a copy of the keys. The server never receives it.
 pub(crate) const CONTINUES_COPY: i64 = CLIENT_ID_BASE;
 
@@ -136,6 +138,8 @@ struct Watches {
     unconfirmed: VecDeque<(i64, u64)>,
     /// Whether the server has confirmed a watch of the current stream with the id from the client.
     accepts_ids: bool,
+    /// Whether the server of the current stream has rejected a watch because of that id. Compat: kine does so.
+    rejects_ids: bool,
     /// The numbers of the watches that wait for the confirmation of another one before they are requested.
     waiting: VecDeque<u64>,
     /// The progress requests that have no response yet.
@@ -322,7 +326,8 @@ impl Watches {
         entry.progress_filter = ProgressFilter::new(&self.progress_requests);
         self.ids.insert(self.last_id, number);
         self.unconfirmed.push_back((self.last_id, number));
-        let mut request = WatchCreateRequest { watch_id: self.last_id, ..entry.request.clone() };
+        let watch_id = if self.rejects_ids { 0 } else { self.last_id };
+        let mut request = WatchCreateRequest { watch_id, ..entry.request.clone() };
         let is_old = self.server_version.as_deref().is_some_and(drops_compacted_deletion);
         entry.starts_early = is_old && entry.is_continued && request.start_revision > 1;
         request.start_revision -= i64::from(entry.starts_early);
@@ -364,7 +369,7 @@ impl Watches {
         self.ids.clear();
         self.unconfirmed.clear();
         self.waiting.clear();
-        self.accepts_ids = false;
+        (self.accepts_ids, self.rejects_ids) = (false, false);
         self.progress_requests = ProgressRequests::default();
         self.server_version = None;
         for entry in self.entries.values_mut() {
@@ -396,6 +401,12 @@ impl Watches {
         };
         // Responses for a canceled watch can still arrive.
         let Some(number) = number else { return Ok(()) };
+        if response.cancel_reason.ends_with(IDS_REJECTED) && !self.rejects_ids {
+            self.rejects_ids = true;
+            self.cancel(number, None);
+            self.create(number, call);
+            return Ok(());
+        }
         if response.canceled || response.compact_revision != 0 {
             if response.compact_revision != 0 {
                 // The server keeps a watch whose revision is compacted, and sends no progress responses on the stream
