@@ -103,6 +103,13 @@ impl Gaps {
         self.after(revision).any(|gap| gap.contains(revision, keys))
     }
 
+    /// Returns the first revision from `revision` on that is in no gap of these keys.
+    #[must_use]
+    pub fn first_readable(&self, revision: i64, keys: KeyRange<'_>) -> i64 {
+        let skip = |first: i64, gap: &Gap| if gap.contains(first, Some(keys)) { gap.raised_to } else { first };
+        self.list().iter().fold(revision, skip)
+    }
+
     /// Returns the compact revision with which a watch from `start` is canceled, if it rests on another past.
     ///
     /// A client usually starts after the last revision that it has seen. Some start at the revision in a header, so

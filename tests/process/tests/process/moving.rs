@@ -127,19 +127,21 @@ async fn a_move_under_load_loses_no_acknowledged_write() {
 
     to.delete("/a/").prefix().await.unwrap();
     for flags in ["", "--finish"] {
-        assert_succeeds(source, &move_to(&destination, flags), "finished earlier");
+        assert_succeeds(source, &move_to(&destination, flags), "is finished");
     }
     assert_eq!(contents(&to).await.len(), 0, "a finished move writes nothing");
     assert_fails(source, &move_to(&start(&subject()).0, "--finish"), "another move has frozen");
     assert_succeeds(source, "move /a/ --unfreeze", "accepts writes again");
     put(&from, "/a/again").await;
+    assert_fails(source, &move_to(&destination, "--finish"), "lacks all later writes");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_move_overwrites_no_other_client() {
     let ((source, from), (destination, to)) = (start(&subject()), start(&subject()));
-    assert_fails(&source, &move_to(&source, ""), "the destination is the source");
+    assert_fails(&source, &move_to(&destination, ""), "the source has no key");
     put(&from, "/a/1").await;
+    assert_fails(&source, &move_to(&source, ""), "names another cluster");
     put(&to, "/a/other").await;
     assert_fails(&source, &move_to(&destination, ""), "already has 1 keys");
     to.delete("/a/other").await.unwrap();
@@ -274,6 +276,7 @@ async fn a_freeze_needs_all_members_and_each_side_has_its_user() {
     eventually("the move finishes", async || ctl(source, &finish).0).await;
     assert_fails(source, "--user root:secret put /a/2 x", "is frozen");
     assert_fails(source, "--user root:secret undo /a/ --prefix --revision 1", "is frozen");
+    assert_fails(source, &finish.replacen("root", "ann", 1), "a freeze needs root");
     assert_fails(source, "--user ann:secret put /a/2 x", "permission denied");
     assert_fails(source, "--user ann:secret move '' --unfreeze", "permission denied");
     let export = assert_succeeds(source, "--user root:secret export", "/a/1");

@@ -55,6 +55,8 @@ async fn a_raise_cancels_only_the_clients_of_another_past() {
     assert!(is_compacted(&kv.txn().then(read()).await));
     assert!(is_compacted(&kv.txn().then(Put::new("k3", "")).then(read()).await));
     kv.compact(old + 5).await.unwrap();
+    assert_canceled(&kv, 1, new).await;
+    assert_succeeds(&cluster.members[follower], "history k1", "PUT");
     assert_eq!(cluster.equal_hashes().await, new + 1);
 
     assert_fails(

@@ -4,6 +4,7 @@
 //! the prefix is newer than the marker. So a finished move never writes again, and no move overwrites another client.
 
 use super::{Failure, Keys, Result};
+use crate::commands::freeze::Frozen;
 use crate::io::Io;
 use crate::key_text::key_text;
 use api::etcdserverpb::response_op::Response;
@@ -13,7 +14,7 @@ use api::quoratepb::{RaiseRequest, RaiseResponse};
 use bytes::Bytes;
 use client::{Client, Code, Compare, Error, Get, Kv as _, Put};
 use prost::Message;
-use usage::reserved::MOVES;
+use usage::reserved::{Freeze, MOVES};
 
 /// The first pass over all keys copies them, and the second one compares them.
 const FIRST_PASSES: u32 = 2;
@@ -48,6 +49,11 @@ pub(super) struct Marker {
 }
 
 impl Marker {
+    /// Returns the end of the reason in this move's freeze.
+    pub(super) fn name(&self) -> String {
+        format!("(move {:016x})", self.id)
+    }
+
     /// Returns the marker with which all keys are compared again.
     pub(super) fn with_new_pass(&self) -> Self {
         Self { passes: self.passes.max(1), next_key: Bytes::new(), ..self.clone() }
@@ -100,9 +106,15 @@ impl<'a> Destination<'a> {
             )));
         }
         if marker.is_finished {
-            io.print_error(&format!(
-                "Note: nothing was copied, because this move was finished earlier. A new one needs a destination without the prefix and the key {key}"
-            ));
+            // Only the freeze proves that the source has had no later write.
+            let frozen = Frozen { client: source, key: Freeze::Move.key(&destination.keys.prefix) };
+            if !frozen.reason().await.ok().flatten().is_some_and(|reason| reason.ends_with(&marker.name())) {
+                return Err(Failure::refusal(format!(
+                    "nothing was copied, because this move was finished earlier. The destination lacks all later writes of the \
+                     source. To move again, delete the prefix at the destination, and run `quoratectl del {}` there",
+                    go::shell_word(&key)
+                )));
+            }
         } else if marker.source_endpoints != source_endpoints {
             // Different clusters can have the same id.
             let mut is_written = false;
@@ -116,12 +128,17 @@ impl<'a> Destination<'a> {
     }
 
     async fn start(&mut self, io: &mut Io, source: &Client, mut marker: Marker) -> Result<()> {
+        // Together, these two checks also show that the destination is not the source behind another address.
         let count = self.keys.count(self.client, 0).await.map_err(Failure::at_destination)?;
         if count > 0 {
             return Err(Failure::refusal(format!(
-                "the destination already has {count} keys with the prefix {}: check --dest-endpoints, or delete them there",
+                "the destination already has {count} keys with the prefix {}: check that --dest-endpoints names another cluster, or delete them there",
                 key_text(&self.keys.prefix)
             )));
+        }
+        if self.keys.count(source, 0).await.map_err(Failure::at_source)? == 0 {
+            let prefix = key_text(&self.keys.prefix);
+            return Err(Failure::refusal(format!("the source has no key with the prefix {prefix}: check it, and --endpoints")));
         }
         marker.raised_to = self.raise(marker.revision).await?;
         let mut id = [0; 8];
@@ -129,17 +146,6 @@ impl<'a> Destination<'a> {
         marker.id = u64::from_le_bytes(id);
         if !self.write(Vec::new(), marker).await? {
             return Ok(());
-        }
-        // The source can deny this read, and is then another cluster.
-        let seen = source.get(self.marker_key()).await.map(|response| response.kvs);
-        let is_own = |kv: &KeyValue| {
-            Marker::decode(&kv.value[..]).is_ok_and(|other| other.id == self.marker.id)
-        };
-        if seen.is_ok_and(|kvs| kvs.iter().any(is_own)) {
-            self.client.delete(self.marker_key()).await.map_err(Failure::at_destination)?;
-            return Err(Failure::refusal(
-                "the destination is the source: correct --dest-endpoints",
-            ));
         }
         io.print_error(&format!(
             "Note: raised the destination's revision to {}. {}",

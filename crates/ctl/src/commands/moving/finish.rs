@@ -30,6 +30,9 @@ pub(super) async fn can_freeze(call: &Call, source: &Client) -> std::result::Res
     match freeze::confirm(source).await {
         Ok(_) => Ok(true),
         Err(_) if call.switch("writers-stopped") => Ok(false),
+        Err(exit) if super::is_denial(&exit) => {
+            Err(exit.map_text(|text| format!("at the source: {text}: a freeze needs root, with --user or --cert")))
+        }
         Err(exit) => Err(exit.map_text(|text| {
             format!("at the source: {text}. Without a freeze, stop all clients that write the prefix, and add --writers-stopped")
         })),
@@ -42,8 +45,8 @@ pub(super) async fn finish(
     can_freeze: bool,
 ) -> std::result::Result<(), Exit> {
     let (stop, source) = (Stop::new()?, copier.source);
-    let (keys, id) = (copier.destination.keys.clone(), copier.destination.marker.id);
-    let (name, endpoints) = (format!("(move {id:016x})"), copier.destination.client.endpoints());
+    let keys = copier.destination.keys.clone();
+    let (name, endpoints) = (copier.destination.marker.name(), copier.destination.client.endpoints());
     let frozen = Frozen { client: source, key: Freeze::Move.key(&keys.prefix) };
     if can_freeze
         && let Some(reason) = frozen.reason().await?.filter(|reason| !reason.ends_with(&name))

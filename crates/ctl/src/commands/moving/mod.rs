@@ -51,7 +51,12 @@ impl Failure {
     }
 
     fn at_destination(error: Error) -> Self {
-        Self::at("destination", error)
+        match Self::at("destination", error) {
+            Self::Final(exit) if is_denial(&exit) => {
+                Self::Final(exit.map_text(|text| format!("{text}: a move needs root, with --dest-user or --dest-cert")))
+            }
+            other => other,
+        }
     }
 
     fn at(side: &str, error: Error) -> Self {
@@ -64,6 +69,10 @@ impl Failure {
         let exit = Exit::from(error).map_text(|text| format!("at the {side}: {text}"));
         if is_passing { Self::Passing(exit.text) } else { Self::Final(exit) }
     }
+}
+
+fn is_denial(exit: &Exit) -> bool {
+    [EtcdError::PermissionDenied, EtcdError::UserEmpty].iter().any(|error| exit.text.ends_with(error.text()))
 }
 
 impl From<Failure> for Exit {
@@ -191,7 +200,11 @@ async fn unfreeze(call: &mut Call, keys: &Keys) -> std::result::Result<(), Exit>
     let source = call.connect().await?;
     let prefix = key_text(&keys.prefix);
     if source.delete(Freeze::Move.key(&keys.prefix)).await?.deleted == 0 {
-        return Err(Exit::error(format!("no move has frozen exactly the prefix {prefix}")));
+        let folder = Freeze::Move.key(b"");
+        let others = source.get(&folder[..]).prefix().keys_only().limit(10).await?.kvs;
+        let others = Vec::from_iter(others.iter().map(|kv| key_text(&kv.key[folder.len()..])));
+        let others = if others.is_empty() { "none".to_owned() } else { others.join(" ") };
+        return Err(Exit::error(format!("no move has frozen exactly the prefix {prefix}; frozen prefixes: {others}")));
     }
     call.io.print(format!(
         "{prefix} accepts writes again. They do not reach the destination of a finished move.\n"

@@ -123,7 +123,11 @@ impl<O: WatchOutbox> Hub<O> {
         let compact_revision = if matches!(error, mvcc::Error::Compacted) {
             let watcher = self.streams.get(&id).and_then(|stream| stream.watchers.get(&watch_id));
             let gap_end = watcher.and_then(|watcher| watcher.gap_end(view));
-            self.compacted.max(view.compact_revision()).max(gap_end.unwrap_or(1))
+            let first = self.compacted.max(view.compact_revision()).max(gap_end.unwrap_or(1));
+            // Clients continue at this revision, and a compaction can lie in a gap.
+            watcher.map_or(first, |Watcher { options, .. }| {
+                view.gaps().first_readable(first, KeyRange::new(&options.key, &options.range_end))
+            })
         } else {
             // A damaged record cannot be sent, and neither can later events.
             tracing::error!(
