@@ -62,13 +62,17 @@ groups:
             Take other load off that machine. For members that are far apart, raise --heartbeat-interval and
             --election-timeout.
 
+      # Calls that the operator's limits reject are no failures of the cluster, so they are subtracted.
       - alert: etcdHighNumberOfFailedGRPCRequests
         expr: |
           100
-            * sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{
-                job=~".*(etcd|quorate).*",
-                grpc_code=~"Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
-              }[5m]))
+            * sum by (job, instance, grpc_service, grpc_method) (
+                rate(grpc_server_handled_total{
+                  job=~".*(etcd|quorate).*", grpc_service!~"quoratepb.*",
+                  grpc_code=~"Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
+                }[5m])
+                  or -rate(quorate_rule_rejected_calls_total{job=~".*(etcd|quorate).*"}[5m])
+              )
             / sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{
                 job=~".*(etcd|quorate).*"
               }[5m]))
@@ -87,10 +91,13 @@ groups:
       - alert: etcdHighNumberOfFailedGRPCRequests
         expr: |
           100
-            * sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{
-                job=~".*(etcd|quorate).*",
-                grpc_code=~"Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
-              }[5m]))
+            * sum by (job, instance, grpc_service, grpc_method) (
+                rate(grpc_server_handled_total{
+                  job=~".*(etcd|quorate).*", grpc_service!~"quoratepb.*",
+                  grpc_code=~"Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
+                }[5m])
+                  or -rate(quorate_rule_rejected_calls_total{job=~".*(etcd|quorate).*"}[5m])
+              )
             / sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{
                 job=~".*(etcd|quorate).*"
               }[5m]))
@@ -100,12 +107,12 @@ groups:
           severity: critical
         annotations: *failed
 
-      # Members count this with `--metrics extensive` alone.
+      # Members count this with `--metrics extensive` alone. Locks, elections and the calls of Quorate's tools wait on purpose.
       - alert: etcdGRPCRequestsSlow
         expr: |
           histogram_quantile(0.99, sum by (job, instance, grpc_service, grpc_method, le) (
             rate(grpc_server_handling_seconds_bucket{
-              job=~".*(etcd|quorate).*", grpc_type="unary", grpc_method!="Defragment"
+              job=~".*(etcd|quorate).*", grpc_type="unary", grpc_service=~"etcdserverpb.*", grpc_method!="Defragment"
             }[5m])
           )) > 0.15
         for: 10m
@@ -295,6 +302,22 @@ groups:
           description: >-
             {{ $labels.instance }} in {{ $labels.job }} has had damage in the part "{{ $labels.part }}" for 30 minutes.
             It may serve no clients, and another failure may stop the cluster. Its log has the finding and the remedy.
+
+      # Members export these metrics only at `--listen-metrics-urls`.
+      - alert: quorateLimitNearlyReached
+        expr: |
+          max by (job, rule, limit) (
+            quorate_limit_used{job=~".*(etcd|quorate).*"} / (quorate_limit_max{job=~".*(etcd|quorate).*"} > 0)
+          ) > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A tenant or a client is close to its limit.
+          description: >-
+            The {{ $labels.rule }} in {{ $labels.job }} uses {{ $value | humanizePercentage }} of its limit
+            "{{ $labels.limit }}", above which its requests fail. Others are not affected. "quoratectl limit list"
+            shows its use, and "quoratectl limit set" raises the limit.
 
       - alert: quorateBackupLags
         expr: quorate_backup_lag_seconds{job=~".*(etcd|quorate).*"} > 120

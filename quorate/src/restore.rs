@@ -39,6 +39,7 @@ const CONTINUOUS_FLAGS: &[Flag] = &[
     Flag::switch("dry-run", "builds the state in TMPDIR, and prints the name of its point"),
     Flag::text("point", "state that a dry run has named"),
     Flag::text("to-file", "writes the state to this new snapshot file instead of a data directory"),
+    Flag::text("prefix", "with --to-file: writes only these keys and their leases, and no users"),
 ];
 
 static FLAGS: [Flag; utl::RESTORE_FLAGS.len() + CONTINUOUS_FLAGS.len()] =
@@ -55,6 +56,7 @@ fn run(call: &mut Call) -> Result<(), Exit> {
     if call.is_set("to-file") {
         return continuous::write_file(call);
     }
+    reject_flags(call, &["prefix"], "requires --from and --to-file")?;
     let (data_dir, wal_dir) = (call.optional_text("data-dir")?, call.optional_text("wal-dir")?);
     if let Some(warning) = utl::skipped_restore_warning(call) {
         print_to_stderr(&format!("{warning}\n"));

@@ -127,6 +127,15 @@ impl Event {
     }
 }
 
+impl quoratepb::RuleUse {
+    /// Returns the amount that counts towards one of the rule's limits, which can include the history.
+    #[must_use]
+    pub fn counted(&self, limit: &quoratepb::LimitUse) -> u64 {
+        let has_history = self.counts_history && limit.name == "bytes";
+        limit.used + if has_history { self.history_bytes } else { 0 }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

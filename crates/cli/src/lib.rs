@@ -12,6 +12,7 @@ pub mod exit;
 pub mod flag;
 pub mod help;
 pub mod io;
+pub mod new_files;
 pub mod output;
 pub mod parse;
 mod program;

@@ -15,6 +15,7 @@ mod keys;
 mod moving;
 mod rehearse;
 pub(crate) mod requests;
+mod tenant;
 mod usage;
 mod users;
 mod utility;
@@ -67,6 +68,7 @@ pub static ROOT: Command = {
             &usage::TOP,
             &usage::USAGE,
             &usage::LIMIT,
+            &tenant::TENANT,
             &explore::LS,
             &explore::SEARCH,
             &explore::UNDO,

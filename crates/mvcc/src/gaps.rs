@@ -106,7 +106,9 @@ impl Gaps {
     /// Returns the first revision from `revision` on that is in no gap of these keys.
     #[must_use]
     pub fn first_readable(&self, revision: i64, keys: KeyRange<'_>) -> i64 {
-        let skip = |first: i64, gap: &Gap| if gap.contains(first, Some(keys)) { gap.raised_to } else { first };
+        let skip = |first: i64, gap: &Gap| {
+            if gap.contains(first, Some(keys)) { gap.raised_to } else { first }
+        };
         self.list().iter().fold(revision, skip)
     }
 

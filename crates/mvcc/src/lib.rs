@@ -58,7 +58,7 @@ pub use explore::{
 pub use gaps::{Gap, Gaps, Raise};
 pub use hash::KeyHash;
 pub use history_cursor::HistoryCursor;
-pub use index::KeyRange;
+pub use index::{KeyRange, Space};
 pub use parts::DeferredRange;
 pub use parts::LocatedRange;
 pub use past_changes::{PastChange, PastChanges, PastHash};

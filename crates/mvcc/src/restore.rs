@@ -78,7 +78,8 @@ impl Mvcc {
         reader: Reader,
         buckets: &Buckets,
     ) -> Result<Vec<(Bytes, i64)>> {
-        let RestoredMvcc { mvcc, leases, .. } = restore(stored_revisions, reader, buckets)?;
+        let RestoredMvcc { mut mvcc, leases, .. } = restore(stored_revisions, reader, buckets)?;
+        mvcc.index.continue_sum(&self.index);
         *self = Self { views: self.views.clone(), ..mvcc };
         self.views.publish(self.state());
         Ok(leases)

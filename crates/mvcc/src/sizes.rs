@@ -1,6 +1,6 @@
 //! The space that keys need in the store, by prefix. The sizes come from the index in memory, and no record is read.
 
-use crate::index::{History, Item, KeyRange};
+use crate::index::{History, Item, KeyRange, Space};
 use crate::read::Read as _;
 use crate::view::View;
 use bytes::Bytes;
@@ -63,6 +63,18 @@ impl KeySizes {
 }
 
 impl View {
+    /// Returns the space of the keys in a range. This takes a few microseconds for any number of keys.
+    #[must_use]
+    pub fn space(&self, range: KeyRange<'_>) -> Space {
+        self.scope().index.space(range)
+    }
+
+    /// See [`crate::index::Index::added`].
+    #[must_use]
+    pub fn added_space(&self) -> Space {
+        self.scope().index.added()
+    }
+
     /// Returns the rows that need the most space, largest first, and the total of all keys with the prefix. Returns
     /// `None` if `is_cancelled` returns true.
     ///

@@ -116,7 +116,7 @@ mod tests {
         ] {
             assert_eq!(error_of(&member, method, &headers, b"\xff").await, error, "{method:?}");
         }
-        let page = Metrics::new(false).page(&member.server, &headers).await.into_body();
+        let page = Metrics::new(false).page(&member.server, &headers, true).await.into_body();
         let page = page.collect().await.expect("a whole page").to_bytes();
         let page = String::from_utf8_lossy(&page);
         for api in ["watch", "lease-keepalive"] {

@@ -179,6 +179,7 @@ impl Opened {
                 settings.setup,
                 audit.clone(),
             ));
+            metrics.rules.get_or_init(|| Arc::downgrade(&grpc.resources.rules));
             tasks.spawn(boxed(Arc::clone(&grpc.resources.rules.held).run()));
             tasks.spawn(boxed(Arc::clone(grpc.resources.vitals.get_or_init(|| vitals)).record()));
         }

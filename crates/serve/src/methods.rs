@@ -87,7 +87,7 @@ methods! {
     ExploreHistory "quoratepb.Explore/History" Unary Reject CheckedLater CountedLater;
     ExploreUndo "quoratepb.Explore/Undo" Unary Reject CheckedLater CountedLater;
     UsageActivity "quoratepb.Usage/Activity" Unary Serve Admin Ignored;
-    UsageStorage "quoratepb.Usage/Storage" Unary Serve Admin Ignored;
+    UsageStorage "quoratepb.Usage/Storage" Unary Serve User Ignored;
     UsageLeaseClients "quoratepb.Usage/LeaseClients" Unary Serve Admin Ignored;
     LimitsEffects "quoratepb.Limits/Effects" Unary Serve Admin Ignored;
     RulesList "quoratepb.Rules/List" Unary Serve User Ignored;

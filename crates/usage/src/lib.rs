@@ -16,8 +16,10 @@
 
 mod clients;
 mod figures;
+mod forecast;
 mod leases;
 pub mod prefix;
+mod prefix_map;
 mod report;
 pub mod reserved;
 pub mod rule;
@@ -26,6 +28,8 @@ mod tables;
 mod usage;
 
 pub use clients::Client;
+pub use forecast::Forecast;
+pub use prefix_map::PrefixMap;
 pub use usage::{Sender, Usage};
 
 #[cfg(test)]

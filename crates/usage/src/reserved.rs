@@ -15,6 +15,9 @@ pub const FREEZES_END: &str = "__quorate/frozen0";
 /// The start of the keys with the state of a move, at its destination. The prefix follows.
 pub const MOVES: &str = "__quorate/moves/";
 
+/// The start of the keys that describe a tenant. Its name follows.
+pub const TENANTS: &str = "__quorate/tenants/";
+
 /// Returns true if a key is reserved.
 #[inline]
 #[must_use]

@@ -18,6 +18,12 @@ pub const KEYS_END: &str = "__quorate/limits0";
 /// The word for a rule that neither delays nor rejects.
 pub const REPORT_ONLY: &str = "report-only";
 
+/// Returns true if a store is so full that the limits of bytes count the history too. The quota 0 means none.
+#[must_use]
+pub fn counts_history(store_bytes: u64, quota_bytes: u64) -> bool {
+    quota_bytes > 0 && store_bytes > quota_bytes / 100 * 80
+}
+
 /// Returns true if a key is reserved for a rule.
 #[inline]
 #[must_use]

@@ -3,7 +3,7 @@
 mod rotation;
 
 use crate::names::path_word;
-use crate::new_files;
+use cli::new_files;
 use cli::{Call, Command, Exit, Flag, path};
 use net::{ClusterKey, Holder, PortKind};
 use std::path::{Path, PathBuf};

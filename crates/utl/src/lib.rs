@@ -20,7 +20,6 @@ mod hashkv;
 mod log;
 mod migrate;
 mod names;
-mod new_files;
 mod prepare;
 mod restore;
 mod salvage;

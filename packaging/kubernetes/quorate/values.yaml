@@ -1,3 +1,6 @@
+# For the `condition` of a chart that depends on this one. This chart does not read it.
+enabled: true
+
 # Number of members: 3 continue with one failure, 5 with two. Before you reduce it, read "Scale" in docs/kubernetes.md.
 replicaCount: 3
 
@@ -141,6 +144,8 @@ jobResources: {}
 firstPod: 0
 forceNewCluster: false
 
+# Further labels of the members. They cannot replace those by which the chart selects its pods.
+podLabels: {}
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []

@@ -111,13 +111,27 @@ pub(super) fn write_file(call: &Call) -> Result<(), Exit> {
     let file =
         file.ok_or_else(|| Exit::bad_flag_value("--to-file must be the name of a new file"))?;
     clean_up_on_signals().map_err(|error| Exit::from_error(&error))?;
+    let prefix = call.optional_text("prefix")?.map(str::as_bytes);
     let replay = |dir: &Path| {
         let replayed = selection.replay(dir, &mut progress()).map_err(|error| error.text)?;
-        report(call, &replayed, None);
+        let Some(prefix) = prefix else {
+            report(call, &replayed, None);
+            return Ok(replayed);
+        };
+        let (state, end) = (describe_state(&replayed), client::prefix_end(prefix));
+        let first = replayed
+            .page(prefix.to_vec().into(), end, 1)
+            .map_err(|error| Exit::from_error(&error).text)?;
+        if first.is_empty() {
+            return Err(format!("the backup has {state}, without a key that starts with --prefix"));
+        }
+        print_to_stderr(&format!(
+            "The backup has {state}. The file gets only the keys with the prefix, and their leases.\n"
+        ));
         Ok(replayed)
     };
     let mut printer = Printer::default();
-    create_snapshot_file(file.as_ref(), replay, &mut |progress| printer.print(progress))
+    create_snapshot_file(file.as_ref(), prefix, replay, &mut |progress| printer.print(progress))
         .map_err(|error| Exit::from_error(&error))?;
     print_to_stderr(&format!(
         "created the snapshot file {file}. It is unencrypted, and only you can read it: delete it and its copies after the restore\n"

@@ -30,6 +30,11 @@ pub struct ControlPlane {
     kubeadm: Arc<Kubeadm>,
 }
 
+/// Returns true if the API server uses another store, so that the members need not start.
+fn names_servers(flags: &[&str]) -> bool {
+    flags.iter().any(|flag| flag.starts_with("--etcd-servers="))
+}
+
 impl ControlPlane {
     /// Starts a control plane whose members run `program`. The flags (`--name=value`) add to kubeadm's or replace them.
     /// If Kubernetes is not installed, reports the test as skipped and returns `None`.
@@ -62,7 +67,9 @@ impl ControlPlane {
         let (store, api) =
             (Store::new(Arc::clone(&kubeadm), program, member_flags), Api::new(&kubeadm, address));
         let mut plane = Self { components: Vec::new(), store, api, version, programs, kubeadm };
-        plane.store.start().await;
+        if !names_servers(api_server_flags) {
+            plane.store.start().await;
+        }
         plane.start_api_server(api_server_flags).await;
 
         let controller_flags = [&CONTROLLER_FLAGS, controller_flags].concat();
@@ -80,7 +87,7 @@ impl ControlPlane {
         let servers = format!("--etcd-servers={}", self.store.endpoints().join(","));
         // The endpoints of a service cannot have a loopback address.
         let own_flags = [&servers, "--bind-address=127.0.0.1", "--endpoint-reconciler-type=none"];
-        let has_servers = flags.iter().any(|flag| flag.starts_with("--etcd-servers="));
+        let has_servers = names_servers(flags);
         self.start_component("kube-apiserver", &[&own_flags[has_servers.into()..], flags].concat());
         self.wait_for("/readyz").await;
     }

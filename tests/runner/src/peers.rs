@@ -94,6 +94,14 @@ fn install_kine() -> Result<()> {
     Ok(())
 }
 
+fn install_prometheus() -> Result<()> {
+    let home = crate::root().join("target/peers/prometheus");
+    if !kubernetes::install_from_conda_forge(&home, &["prometheus".to_owned()], &["prometheus"])? {
+        println!("Prometheus is skipped: it requires micromamba");
+    }
+    Ok(())
+}
+
 /// The groups of programs. The manifest of a package lists those that its tests need.
 const GROUPS: &[(&str, Install)] = &[
     ("etcd", install_etcd),
@@ -101,6 +109,7 @@ const GROUPS: &[(&str, Install)] = &[
     ("control-plane", kubernetes::install_control_plane),
     ("s3", install_s3),
     ("kine", install_kine),
+    ("prometheus", install_prometheus),
     ("libraries", libraries::run),
     ("patroni", libraries::install_patroni),
     ("envtest", kubernetes::install_envtest),

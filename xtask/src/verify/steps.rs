@@ -316,7 +316,11 @@ fn deployments(scale: f64) -> Vec<Step> {
             "kubernetes-revisions",
             "a client of the API server stays correct through a restore, a forced start and moves",
         )
+        .build(PEERS)
         .run(alone("kubernetes", "long revisions::", "")),
+        Step::with_server("kubernetes-tenants", "three API servers follow docs/tenants.md, and Prometheus raises one alert")
+            .build(PEERS)
+            .run(alone("kubernetes", "long tenants::", "")),
         Step::with_server(
             "kubernetes-benchmark",
             "2,000 pods start on 100 nodes; it prints the costs next to etcd",

@@ -218,6 +218,11 @@ pub struct RulesResponse {
     pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
     #[prost(message, repeated, tag = "2")]
     pub rules: ::prost::alloc::vec::Vec<RuleUse>,
+    /// The bytes that the store uses, and its quota. 0 means no quota.
+    #[prost(uint64, tag = "3")]
+    pub store_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub quota_bytes: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RuleUse {
@@ -238,6 +243,12 @@ pub struct RuleUse {
     pub is_held: bool,
     #[prost(bool, tag = "7")]
     pub applies_to_caller: bool,
+    /// For a prefix: the bytes of its earlier values and deletions.
+    #[prost(uint64, tag = "8")]
+    pub history_bytes: u64,
+    /// The store is so full that the limit of bytes applies to the sum of `used` and `history_bytes`.
+    #[prost(bool, tag = "9")]
+    pub counts_history: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LimitUse {
@@ -248,6 +259,9 @@ pub struct LimitUse {
     pub used: u64,
     #[prost(uint64, tag = "3")]
     pub max: u64,
+    /// The requests that this limit has rejected at this member.
+    #[prost(uint64, tag = "4")]
+    pub rejected: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HoldRequest {
@@ -378,7 +392,7 @@ pub mod usage_client {
             req.extensions_mut().insert(GrpcMethod::new("quoratepb.Usage", "Activity"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the stored keys and bytes, by key prefix.
+        /// Returns the stored keys and bytes, by key prefix. The user must be able to read the whole requested prefix.
         pub async fn storage(
             &mut self,
             request: impl tonic::IntoRequest<super::StorageRequest>,
@@ -450,7 +464,7 @@ pub mod usage_server {
             tonic::Response<super::ActivityResponse>,
             tonic::Status,
         >;
-        /// Returns the stored keys and bytes, by key prefix.
+        /// Returns the stored keys and bytes, by key prefix. The user must be able to read the whole requested prefix.
         async fn storage(
             &self,
             request: tonic::Request<super::StorageRequest>,
@@ -2663,6 +2677,9 @@ pub struct UndoResponse {
     /// Deleted keys that were left out because their lease has ended.
     #[prost(message, optional, tag = "7")]
     pub expired: ::core::option::Option<SkippedKeys>,
+    /// Only for a dry run: the limit or the quota because of which the undo would fail before its first write.
+    #[prost(string, tag = "8")]
+    pub obstacle: ::prost::alloc::string::String,
 }
 /// Keys that an undo has left out for the same reason.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

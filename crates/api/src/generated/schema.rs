@@ -735,6 +735,7 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 1, name: "name", json_name: "name", kind: Kind::String, repeated: false, oneof: None },
         Field { number: 2, name: "used", json_name: "used", kind: Kind::Uint64, repeated: false, oneof: None },
         Field { number: 3, name: "max", json_name: "max", kind: Kind::Uint64, repeated: false, oneof: None },
+        Field { number: 4, name: "rejected", json_name: "rejected", kind: Kind::Uint64, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.Link", fields: &[
         Field { number: 1, name: "member", json_name: "member", kind: Kind::Uint64, repeated: false, oneof: None },
@@ -802,12 +803,16 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 5, name: "is_report_only", json_name: "isReportOnly", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 6, name: "is_held", json_name: "isHeld", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 7, name: "applies_to_caller", json_name: "appliesToCaller", kind: Kind::Bool, repeated: false, oneof: None },
+        Field { number: 8, name: "history_bytes", json_name: "historyBytes", kind: Kind::Uint64, repeated: false, oneof: None },
+        Field { number: 9, name: "counts_history", json_name: "countsHistory", kind: Kind::Bool, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.RulesRequest", fields: &[
     ] },
     Message { name: "quoratepb.RulesResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
         Field { number: 2, name: "rules", json_name: "rules", kind: Kind::Message(159), repeated: true, oneof: None },
+        Field { number: 3, name: "store_bytes", json_name: "storeBytes", kind: Kind::Uint64, repeated: false, oneof: None },
+        Field { number: 4, name: "quota_bytes", json_name: "quotaBytes", kind: Kind::Uint64, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.Sample", fields: &[
         Field { number: 1, name: "time", json_name: "time", kind: Kind::Int64, repeated: false, oneof: None },
@@ -896,6 +901,7 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 5, name: "busy", json_name: "busy", kind: Kind::Message(167), repeated: false, oneof: None },
         Field { number: 6, name: "locks", json_name: "locks", kind: Kind::Message(167), repeated: false, oneof: None },
         Field { number: 7, name: "expired", json_name: "expired", kind: Kind::Message(167), repeated: false, oneof: None },
+        Field { number: 8, name: "obstacle", json_name: "obstacle", kind: Kind::String, repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.CampaignRequest", fields: &[
         Field { number: 1, name: "name", json_name: "name", kind: Kind::Bytes, repeated: false, oneof: None },

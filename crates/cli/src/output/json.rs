@@ -277,7 +277,7 @@ messages! {
     }
     UndoResponse {
         header "header" changes "changes" puts "puts" deletes "deletes"
-        busy "busy" locks "locks" expired "expired"
+        busy "busy" locks "locks" expired "expired" obstacle "obstacle"
     }
     SkippedKeys { keys "keys" count "count" }
     pb::AuthStatusResponse { header "header" enabled "enabled" auth_revision "authRevision" }

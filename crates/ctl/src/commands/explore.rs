@@ -10,6 +10,7 @@ use super::{one_argument, utf8_name};
 use crate::backups::{Selection, reject_flags};
 use crate::command::Call;
 use crate::exit::Exit;
+use crate::key_text::message_text;
 use crate::old_state::Source;
 use crate::output::{EntryList, Format, UndoneChanges};
 use api::quoratepb::undo_request::BusyKeys;
@@ -194,6 +195,12 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     ] {
         KeyNote::from(keys.unwrap_or_default()).print(&mut call.io, text);
     }
+    if !response.obstacle.is_empty() {
+        return Err(Exit::error(format!(
+            "the undo would fail, because {}",
+            message_text(&response.obstacle)
+        )));
+    }
     if is_incomplete {
         return Err(Exit::error(
             "the undo is complete except for the keys that another client has changed; --include-busy overwrites them",
@@ -214,18 +221,17 @@ async fn find_restored(
         Some(timeout(time_limit, client.get(key).revision(revision)).await.ok()?.ok()?.kvs.pop())
     };
     let listed = response.changes.iter().filter(|change| !change.deleted);
-    let mut values = stream::iter(listed.clone())
-        .map(|change| read(&change.key, request.revision))
-        .buffered(CONCURRENT_READS);
-    while let Some(old) = values.next().await {
-        old?.inspect(|kv| restored.add(&kv.key, &kv.value));
-    }
-    if i64::try_from(listed.count()).ok()? >= response.puts {
+    if i64::try_from(listed.clone().count()).ok()? >= response.puts {
+        let mut values = stream::iter(listed)
+            .map(|change| read(&change.key, request.revision))
+            .buffered(CONCURRENT_READS);
+        while let Some(old) = values.next().await {
+            old?.inspect(|kv| restored.add(&kv.key, &kv.value));
+        }
         return Some(());
     }
-    // The response lists only the first changes. Of the later keys, the undo concerns those with a newer revision.
-    let next = response.changes.last().map(|last| [&last.key[..], &[0]].concat().into());
-    let start = next.unwrap_or_else(|| request.key.clone());
+    // The response lists only the first changes. The undo concerns the keys with a newer revision.
+    let start = request.key.clone();
     let mut pages = Pages::of_range(client, start, request.range_end.clone(), request.revision);
     while let Some(page) = timeout(time_limit, pages.next()).await.ok()?.ok()? {
         for old in page {

@@ -170,8 +170,12 @@ pub(crate) async fn put(call: &mut Call) -> Result<(), Exit> {
     if has_unquoted_value(call) {
         call.io.print_error(UNQUOTED_VALUE_WARNING);
     }
-    let response = call.connect().await?.put_request(request).await?;
-    call.show(&response)
+    let (client, key) = (call.connect().await?, request.key.clone());
+    let response = client.put_request(request).await;
+    if let Err(error) = &response {
+        super::limit::explain(call, &client, &key, error).await;
+    }
+    call.show(&response?)
 }
 
 /// Returns the request of `put`.

@@ -1,13 +1,14 @@
 //! `limit`: sets, lists and removes the rules for prefixes and clients. The members enforce them.
 
 use super::no_arguments;
-use crate::command::Call;
+use crate::command::{Call, is_etcd_program};
 use crate::exit::Exit;
 use crate::key_text::message_text;
 use crate::output::{Json, Printable, Rows, TextOutput, align};
 use api::mvccpb::KeyValue;
 use api::quoratepb::{HoldRequest, HoldResponse, LimitUse, RuleUse, RulesRequest, RulesResponse};
 use client::{Client, Code, Error, EtcdError};
+use usage::Forecast;
 use usage::rule::{KEYS_START, Limit, REPORT_ONLY, Rule, Target};
 
 const HEAD: [&str; 4] = ["target", "name", "limits", "use"];
@@ -21,11 +22,47 @@ fn target(call: &Call) -> Result<Target, Exit> {
     }
 }
 
+/// Returns the limits in the flags, as words of a rule.
+pub(super) fn words(call: &Call, names: &[&str]) -> Vec<String> {
+    let given = names.iter().filter(|name| !call.text(name).is_empty());
+    given.map(|name| format!("{name}={}", call.text(name).replace(' ', ""))).collect()
+}
+
+/// Returns the rules that the user may see, with their use. A member of etcd has none.
+pub(super) async fn rules(client: &Client) -> client::Result<Option<RulesResponse>> {
+    if_supported(client.call("/quoratepb.Rules/List", &RulesRequest {}).await)
+}
+
+/// Returns a forecast that starts from the present state.
+pub(super) async fn forecast(client: &Client) -> client::Result<Forecast> {
+    Ok(Forecast::new(rules(client).await?.unwrap_or_default()))
+}
+
+/// Prints the limits of a key whose put has failed for lack of space, or because of a rate.
+pub(super) async fn explain(call: &mut Call, client: &Client, key: &[u8], error: &Error) {
+    if is_etcd_program(call.program)
+        || !matches!(error, Error::Refused(EtcdError::NoSpace | EtcdError::TooManyRequests))
+    {
+        return;
+    }
+    for rule in rules(client).await.ok().flatten().unwrap_or_default().rules {
+        let has_key = rule
+            .target
+            .strip_prefix("prefix ")
+            .is_some_and(|prefix| key.starts_with(prefix.as_bytes()));
+        if (has_key || rule.applies_to_caller) && rule.limits.iter().any(|limit| limit.rejected > 0)
+        {
+            let [kind, name, limits, shares] = cells(&rule);
+            call.io.print_error(&format!(
+                "Note: the {kind} {name} has the limit {limits}, and uses {shares}"
+            ));
+        }
+    }
+}
+
 pub(crate) async fn set(call: &mut Call) -> Result<(), Exit> {
     let target = target(call)?;
-    let given = Limit::NAMES.into_iter().filter(|name| !call.text(name).is_empty());
-    let mut words: Vec<_> =
-        given.map(|name| format!("{name}={}", call.text(name).replace(' ', ""))).collect();
+    let mut words = words(call, &Limit::NAMES);
     words.extend(call.switch(REPORT_ONLY).then(|| REPORT_ONLY.to_owned()));
     let (key, limits) = (target.key(), words.join(" "));
     Rule::parse(key.as_bytes(), limits.as_bytes()).map_err(Exit::bad_flag_value)?;
@@ -105,8 +142,7 @@ async fn reason_for_no_effect(client: &Client, target: &Target) -> Option<&'stat
 pub(crate) async fn list(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "limit list accepts no arguments")?;
     let client = call.connect().await?;
-    let active: Option<RulesResponse> =
-        if_supported(client.call("/quoratepb.Rules/List", &RulesRequest {}).await)?;
+    let active = rules(&client).await?;
     // The keys also have the rules that this member ignores.
     let keys = match client.get(KEYS_START).prefix().await {
         Err(Error::Refused(EtcdError::PermissionDenied)) if active.is_some() => Vec::new(),
@@ -137,11 +173,13 @@ fn stored(kv: &KeyValue) -> RuleUse {
     RuleUse { key, value, ..<_>::default() }
 }
 
-fn cells(rule: &RuleUse) -> [String; 4] {
+pub(super) fn cells(rule: &RuleUse) -> [String; 4] {
     let target = rule.key.trim_start_matches(KEYS_START);
     let (kind, name) = target.split_once('/').unwrap_or((target, ""));
-    let share = |LimitUse { name, used, max }: &LimitUse| {
-        format!("{name} {:.0} %", 100.0 * *used as f64 / *max as f64)
+    let share = |limit: &LimitUse| {
+        let counted = rule.counted(limit);
+        let history = if counted > limit.used { " with its history" } else { "" };
+        format!("{} {:.0} %{history}", limit.name, 100.0 * counted as f64 / limit.max as f64)
     };
     let shares = rule.limits.iter().filter(|limit| limit.max > 0).map(share);
     let notes = Vec::from_iter(shares.chain(rule.is_held.then(|| "only in memory".to_owned())));

@@ -29,6 +29,8 @@ pub(crate) mod revision;
 pub(crate) mod roles;
 pub(crate) mod scale_down;
 pub(crate) mod snapshot;
+mod spool;
+pub(crate) mod tenant;
 pub(crate) mod times;
 pub(crate) mod top;
 mod transfer;

@@ -1,9 +1,10 @@
-//! `undo --from`, `--only-deleted` and `--diff`: compares an old state with the cluster, and sends the differences. The server
-//! treats locks, leases and busy keys as in any other undo.
+//! `undo --from`, `--only-deleted` and `--diff`: compares an old state with the cluster, and sends the differences in the
+//! order of any other undo. The server also treats locks, leases and busy keys in the same way.
 
 use super::any_member::at_any_member;
 use super::pages::Pages;
 use super::restored_objects::RestoredObjects;
+use super::spool::{Position, Spool};
 use crate::old_state::OldState;
 use crate::values::Decoder;
 use crate::{Call, Exit, Io};
@@ -11,9 +12,10 @@ use api::mvccpb::KeyValue;
 use api::quoratepb::{RestoreRequest, RestoredKey, UndoRequest, UndoResponse};
 use bytes::Bytes;
 use client::Client;
-use prost::Message as _;
+use prost::Message;
 use std::collections::VecDeque;
 use std::time::Duration;
+use usage::Forecast;
 
 const REQUEST_BYTES: usize = 128 << 10;
 
@@ -84,6 +86,22 @@ pub(super) async fn undo_from(
     }
 }
 
+/// The keys to change. They can be larger than the memory.
+struct Differences {
+    /// The revision that has created each restored key, and the position of its [`Difference`].
+    order: Vec<(i64, Position)>,
+    file: Spool,
+}
+
+#[derive(Message)]
+struct Difference {
+    #[prost(message, required, tag = "1")]
+    change: RestoredKey,
+    /// Only with `--diff`.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    present_value: Option<Bytes>,
+}
+
 struct Undo<'a> {
     client: &'a Client,
     time_limit: Duration,
@@ -100,12 +118,47 @@ struct Undo<'a> {
 }
 
 impl Undo<'_> {
-    async fn run(&mut self, mut backup: Option<OldState>, revision: i64) -> Result<(), Exit> {
+    async fn run(&mut self, backup: Option<OldState>, revision: i64) -> Result<(), Exit> {
+        let mut forecast = super::limit::forecast(self.client).await?;
+        let mut differences = self.compare(backup, revision, &mut forecast).await?;
+        match forecast.check() {
+            Err(text) if !self.request.dry_run => {
+                return Err(Exit::error(Forecast::refused_undo(&text)));
+            }
+            result => self.total.obstacle = result.err().unwrap_or_default(),
+        }
+        // A deletion has no revision of creation, so it comes first.
+        differences.order.sort_by_key(|(created, _)| *created);
+        let mut previous = 0;
+        for (created, position) in std::mem::take(&mut differences.order) {
+            let Difference { change, present_value } =
+                Difference::decode(&differences.file.read(position)?[..])
+                    .map_err(|error| Exit::from_error(&error))?;
+            let is_first_put = std::mem::replace(&mut previous, created) == 0 && created > 0;
+            let is_full = is_first_put || self.bytes + change.encoded_len() > REQUEST_BYTES;
+            if (is_full && self.bytes > 0) || self.present_values.len() == DIFF_KEYS_MAX {
+                self.send().await?;
+            }
+            self.bytes += change.encoded_len();
+            self.request.keys.push(change);
+            if self.decoder.is_some() {
+                self.present_values.push(present_value);
+            }
+        }
+        self.send().await
+    }
+
+    async fn compare(
+        &mut self,
+        mut backup: Option<OldState>,
+        revision: i64,
+        forecast: &mut Forecast,
+    ) -> Result<Differences, Exit> {
         let (start, end) = (self.request.key.clone(), self.request.range_end.clone());
         let mut pages = Pages::of_range(self.client, start.clone(), end.clone(), 0);
         let mut old_pages = Pages::of_range(self.client, start, end, revision);
-        let mut old = VecDeque::new();
-        let mut present = VecDeque::new();
+        let (mut old, mut present) = (VecDeque::new(), VecDeque::new());
+        let mut differences = Differences { order: Vec::new(), file: Spool::default() };
         loop {
             if old.is_empty() {
                 old.extend(match &mut backup {
@@ -120,29 +173,25 @@ impl Undo<'_> {
             let Some(key) =
                 old.front().into_iter().chain(present.front()).map(|kv| kv.key.clone()).min()
             else {
-                return self.send().await;
+                return Ok(differences);
             };
             let [old, present] =
                 [&mut old, &mut present].map(|page| page.pop_front_if(|kv| kv.key == key));
             let is_kept = self.only_deleted && present.is_some();
-            if !is_kept && old.as_ref().map(|kv| &kv.value) != present.as_ref().map(|kv| &kv.value)
-            {
-                old.as_ref().inspect(|kv| self.restored.add(&kv.key, &kv.value));
-                let old = old.or(Some(KeyValue { key, ..KeyValue::default() }));
-                let change = RestoredKey {
-                    old,
-                    present_revision: present.as_ref().map_or(0, |kv| kv.mod_revision),
-                };
-                let is_full = self.bytes > 0 && self.bytes + change.encoded_len() > REQUEST_BYTES;
-                if is_full || self.present_values.len() == DIFF_KEYS_MAX {
-                    self.send().await?;
-                }
-                self.bytes += change.encoded_len();
-                self.request.keys.push(change);
-                if self.decoder.is_some() {
-                    self.present_values.push(present.map(|kv| kv.value));
-                }
+            if is_kept || old.as_ref().map(|kv| &kv.value) == present.as_ref().map(|kv| &kv.value) {
+                continue;
             }
+            let bytes = |kv: &KeyValue| (kv.encoded_len() as u64).cast_signed();
+            forecast.add(&key, present.as_ref().map(bytes), old.as_ref().map(bytes));
+            old.as_ref().inspect(|kv| self.restored.add(&kv.key, &kv.value));
+            let old = old.unwrap_or(KeyValue { key, ..KeyValue::default() });
+            let (created, present_revision) =
+                (old.create_revision, present.as_ref().map_or(0, |kv| kv.mod_revision));
+            let difference = Difference {
+                change: RestoredKey { old: Some(old), present_revision },
+                present_value: present.filter(|_| self.decoder.is_some()).map(|kv| kv.value),
+            };
+            differences.order.push((created, differences.file.add(&difference.encode_to_vec())?));
         }
     }
 

@@ -42,8 +42,8 @@ async fn measure(client: &Client, mut request: StorageRequest) -> Result<Storage
         // another request would have the same response.
         let should_descend = |folder: &Bytes| request.depth == 0 && *folder != request.prefix;
         let Some(folder) = only_folder(&response).filter(should_descend) else { break };
+        outer_keys.extend(response.rows.drain(..).filter(|row| row.prefix != folder));
         request.prefix = folder;
-        outer_keys.extend(response.rows.drain(1..));
         response = request_storage(client, &request).await?;
     }
     for key in outer_keys {
@@ -60,15 +60,14 @@ async fn measure(client: &Client, mut request: StorageRequest) -> Result<Storage
     Ok(response)
 }
 
-/// Returns the prefix of the largest row, if it is the only folder, and the rows count all keys.
+/// Returns the prefix of the largest row, if it is the only folder, and the rows count all keys. Ignores the reserved keys.
 fn only_folder(response: &StorageResponse) -> Option<Bytes> {
-    let ([largest, others @ ..], Some(total)) = (&response.rows[..], &response.total) else {
-        return None;
-    };
+    let mut others = response.rows.iter().filter(|row| row.prefix != usage::reserved::KEYS_START);
+    let (largest, total) = (others.next()?, response.total.as_ref()?);
     let records = |row: &Storage| row.keys + row.old_revisions;
     let is_folder = |row: &Storage| row.prefix.ends_with(b"/");
     let covers_all_keys = response.rows.iter().map(records).sum::<i64>() == records(total);
-    (covers_all_keys && is_folder(largest) && !others.iter().any(is_folder))
+    (covers_all_keys && is_folder(largest) && !others.any(is_folder))
         .then(|| largest.prefix.clone())
 }
 

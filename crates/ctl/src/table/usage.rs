@@ -86,13 +86,13 @@ pub(super) static LIMIT: Command = Command::group(
              count for each member separately. `top` shows who is delayed or rejected.",
         )
         .examples(&[
-            "limit set prefix /teams/a/ --bytes 1GB # at most 1 GB, with the history",
+            "limit set prefix /teams/a/ --bytes 1GB # at most 1 GB of keys and values",
             "limit set address 10.0.0.7 --request-rate 0 # stop this client",
             "limit set address 10.0.1.0/24 --connections 500 # for all clients of this subnet together",
             "limit set user ann --watches 1000 --report-only # try a limit",
         ])
         .flags(&[
-            Flag::text("bytes", "of a prefix: size of its keys, values and history, such as 1GB"),
+            Flag::text("bytes", "of a prefix: size of its keys and values, such as 1GB"),
             Flag::text("keys", "of a prefix: number of keys"),
             Flag::text("write-rate", "of a prefix: written bytes per second, such as 5MB"),
             Flag::text("request-rate", "of a client: requests per second"),

@@ -1,5 +1,6 @@
 //! Members and limits that reject requests.
 
+use super::space::{COMPACTION_PRICE, compact_command};
 use super::{Checks, join};
 use crate::shell_word;
 use api::quoratepb::rejection::Cause;
@@ -39,8 +40,26 @@ pub(super) fn limits(checks: &mut Checks<'_>) {
             .filter(|effect| effect.target == target)
             .map(|effect| effect.rejected)
             .sum();
-        let is_reached = |limit: &&LimitUse| limit.used >= limit.max;
-        if count == 0 && limits().all(|limit| !is_reached(&limit)) {
+        let is_reached =
+            |rule: &&RuleUse| rule.limits.iter().any(|limit| rule.counted(limit) >= limit.max);
+        if count == 0 && !copies.iter().any(is_reached) {
+            continue;
+        }
+        let is_filled_by_history = |rule: &&&RuleUse| {
+            let is_cause =
+                |limit: &LimitUse| rule.counted(limit) > limit.used && limit.used < limit.max;
+            rule.limits.iter().any(|limit| {
+                is_cause(limit) && (limit.rejected > 0 || rule.counted(limit) >= limit.max)
+            })
+        };
+        if let Some((rule, (_, found, _))) =
+            copies.iter().find(is_filled_by_history).zip(cluster.facts().next())
+        {
+            checks
+                .advice("limit", format!("The history of the {target} fills its limit, because the store is nearly full."))
+                .evidence(format!("{}; history: {:.1} MB; recently rejected: {count}", rule.value, rule.history_bytes as f64 / 1e6))
+                .remedy(format!("Raise the quota, or drop the earlier values of all keys with a compaction. {COMPACTION_PRICE}"))
+                .command(compact_command(found));
             continue;
         }
         let stops_us = copies.iter().any(|rule| rule.applies_to_caller)

@@ -18,9 +18,10 @@ const FREE_BYTES_MIN: f64 = 256e6;
 /// A smaller gain is not worth the history.
 const USEFUL_HISTORY_SHARE: f64 = 0.1;
 
-const COMPACTION_PRICE: &str = "Nobody can then read, watch from or undo to an earlier revision:";
+pub(super) const COMPACTION_PRICE: &str =
+    "Nobody can then read, watch from or undo to an earlier revision:";
 
-fn compact_command(found: &Observation) -> String {
+pub(super) fn compact_command(found: &Observation) -> String {
     format!("compaction --physical {}", found.status.header.unwrap_or_default().revision)
 }
 

@@ -4,6 +4,8 @@
 //! - The changes are computed from a single [`View`]; "present" and "now" refer to that view. Other clients can change
 //!   keys while the caller writes the changes. So each change contains the present revision of its key, and the caller
 //!   must write the change only if the key still has this revision.
+//! - Deletions come first, so that they make room. Puts follow in the order in which their keys were created, because an
+//!   object of Kubernetes is deleted again if its owner is still missing.
 //! - The old values stay readable until the [`Restoration`] is dropped, even if a compaction removes them. Otherwise, a
 //!   compaction could stop a restoration halfway, and the rest of the old state would be lost.
 
@@ -23,14 +25,16 @@ const CHANGE_BYTES: u64 = 64;
 #[derive(Debug)]
 pub struct Restoration {
     view: View,
-    /// The key at which the next part starts, or `None` after the last part.
-    next_key: Option<Bytes>,
+    key: Bytes,
     range_end: Bytes,
     /// The revision to restore.
     revision: i64,
-    /// The records that the changed keys had at `revision`, in the order of the keys. This includes keys whose value
-    /// is the same now, although they need no change.
+    /// The key at which the search for deletions continues, or `None` after the last one.
+    next_deletion: Option<Bytes>,
+    /// The records that the changed keys had at `revision`, in the order of their creation. This includes keys whose
+    /// value is the same now, although they need no change.
     old_records: Records,
+    record_count: usize,
     /// Index in `old_records` of the first record of the next part.
     next_record: usize,
 }
@@ -46,13 +50,24 @@ pub struct RestoredKey {
     pub record: Option<Bytes>,
 }
 
-/// A key that has changed since the revision to restore, as the index describes it. Its values are not compared yet.
-struct Difference {
-    key: Bytes,
-    /// The index item of the key's last put, or `None` if the key does not exist now.
-    present: Option<Item>,
-    /// Index of the old record in [`Restoration::old_records`], or `None` if the key did not exist at the revision.
-    old_record: Option<usize>,
+/// The size of a part so far, and its limits.
+struct PartSize {
+    keys: usize,
+    bytes: u64,
+    keys_max: usize,
+    bytes_max: u64,
+}
+
+impl PartSize {
+    /// Counts a change, unless it does not fit.
+    fn try_add(&mut self, change_bytes: usize) -> bool {
+        let bytes = self.bytes + change_bytes as u64 + CHANGE_BYTES;
+        let fits = self.keys == 0 || (self.keys < self.keys_max && bytes <= self.bytes_max);
+        if fits {
+            (self.keys, self.bytes) = (self.keys + 1, bytes);
+        }
+        fits
+    }
 }
 
 impl View {
@@ -68,17 +83,22 @@ impl View {
         revision: i64,
     ) -> Result<Restoration> {
         let revision = self.scope().resolve(revision)?;
-        let mut old_locations = Vec::new();
+        let mut old_items = Vec::new();
         self.visit_changed(KeyRange::new(key, range_end), revision, |_, old, _| {
-            old_locations.extend(old.map(Item::location));
+            old_items.extend(old.map(|item| (item.create_revision(), item.location())));
             ControlFlow::Continue(())
         });
+        old_items.sort_by_key(|(created, _)| *created);
+        let old_locations = Vec::from_iter(old_items.into_iter().map(|(_, location)| location));
+        let record_count = old_locations.len();
         // `find` does not read the records, but keeps them readable during compactions.
         let old_records =
             self.reader().find(old_locations).map_err(|error| self.read_error(error.into()))?;
         Ok(Restoration {
             view: self.clone(),
-            next_key: Some(key.clone()),
+            key: key.clone(),
+            next_deletion: Some(key.clone()),
+            record_count,
             range_end: range_end.clone(),
             revision,
             old_records,
@@ -122,31 +142,29 @@ impl View {
 }
 
 impl Restoration {
-    /// Returns the former leases of the keys that existed at the revision to restore and are now deleted. The caller
-    /// attaches these keys to their leases again when it writes the changes. Must be called before the first call of
-    /// [`Restoration::next_part`].
+    /// Passes each key that can change to `take`, with the size of its present record and of its restored one.
+    pub fn visit_sizes(&self, mut take: impl FnMut(&[u8], Option<i64>, Option<i64>)) {
+        let range = KeyRange::new(&self.key, &self.range_end);
+        self.view.visit_changed(range, self.revision, |key, old, present| {
+            take(key, present.map(Item::bytes), old.map(Item::bytes));
+            ControlFlow::Continue(())
+        });
+    }
+
+    /// Returns the former leases of the remaining keys that existed at the revision to restore and are now deleted. The
+    /// caller attaches these keys to their leases again when it writes the changes.
     ///
     /// # Errors
     /// Errors of the store.
     pub fn leases_of_deleted_keys(&self) -> Result<BTreeSet<i64>> {
-        let Some(first) = &self.next_key else { return Ok(BTreeSet::new()) };
-        let (mut records_of_deleted, mut next_record) = (Vec::new(), 0);
-        let range = KeyRange::new(first, &self.range_end);
-        self.view.visit_changed(range, self.revision, |_, old, present| {
-            if old.is_some() {
-                records_of_deleted.extend(present.is_none().then_some(next_record));
-                next_record += 1;
-            }
-            ControlFlow::Continue(())
-        });
         let mut leases = BTreeSet::new();
-        for index in records_of_deleted {
+        for index in self.next_record..self.record_count {
             self.old_records.read(index..index + 1, |record| {
-                leases.extend(KeyValue::parse(record).map(|record| record.lease));
+                let is_needed =
+                    |old: &KeyValue<'_>| old.lease != 0 && self.view.meta(old.key).is_none();
+                leases.extend(KeyValue::parse(record).filter(is_needed).map(|old| old.lease));
             })?;
         }
-        // 0 means that a key had no lease.
-        leases.remove(&0);
         Ok(leases)
     }
 
@@ -163,50 +181,47 @@ impl Restoration {
         keys_max: usize,
         bytes_max: u64,
     ) -> Result<Option<Vec<RestoredKey>>> {
-        let Some(first) = self.next_key.take() else { return Ok(None) };
-        let (mut differences, mut bytes): (Vec<Difference>, u64) = (Vec::new(), 0);
-        let (mut next_key, mut next_record) = (None, self.next_record);
-        let range = KeyRange::new(&first, &self.range_end);
-        self.view.visit_changed(range, self.revision, |key, old, present| {
-            let record_bytes = |item: &Item| item.location().value_len() as u64;
-            let change_bytes = old.map_or(0, record_bytes)
-                + present.map_or(0, record_bytes)
-                + key.len() as u64
-                + CHANGE_BYTES;
-            if differences.len() >= keys_max
-                || (bytes + change_bytes > bytes_max && !differences.is_empty())
-            {
-                next_key = Some(Bytes::copy_from_slice(key));
-                return ControlFlow::Break(());
+        let (mut part, mut size) =
+            (Vec::new(), PartSize { keys: 0, bytes: 0, keys_max, bytes_max });
+        if let Some(first) = self.next_deletion.take() {
+            let range = KeyRange::new(&first, &self.range_end);
+            self.view.visit_changed(range, self.revision, |key, old, present| {
+                let Some(present) = present.filter(|_| old.is_none()) else {
+                    return ControlFlow::Continue(());
+                };
+                let key = Bytes::copy_from_slice(key);
+                if !size.try_add(2 * key.len()) {
+                    self.next_deletion = Some(key);
+                    return ControlFlow::Break(());
+                }
+                part.push(RestoredKey { key, present_revision: present.main(), record: None });
+                ControlFlow::Continue(())
+            });
+            // A limit does not count the deletions in the same transaction as a put.
+            if !part.is_empty() {
+                return Ok(Some(part));
             }
-            bytes += change_bytes;
-            let old_record = old.map(|_| next_record);
-            next_record += usize::from(old.is_some());
-            let key = Bytes::copy_from_slice(key);
-            differences.push(Difference { key, present: present.copied(), old_record });
-            ControlFlow::Continue(())
-        });
-        (self.next_key, self.next_record) = (next_key, next_record);
-        let restored = differences
-            .into_iter()
-            .filter_map(|difference| self.restored_key(difference).transpose());
-        restored.collect::<Result<_>>().map(Some)
-    }
-
-    /// Reads the records of a key, and returns the change that restores it, or `None` if its value would not change.
-    fn restored_key(&self, difference: Difference) -> Result<Option<RestoredKey>> {
-        let mut record = None;
-        if let Some(index) = difference.old_record {
-            let copy = |old: &[u8]| record = Some(Bytes::copy_from_slice(old));
-            self.old_records.read(index..index + 1, copy)?;
         }
-        if let (Some(old), Some(present)) = (&record, difference.present)
-            && self.has_value_of(present.location(), old)?
-        {
-            return Ok(None);
+        while self.next_record < self.record_count {
+            let mut record = Bytes::new();
+            let copy = |old: &[u8]| record = Bytes::copy_from_slice(old);
+            self.old_records.read(self.next_record..self.next_record + 1, copy)?;
+            // The caller reports a record that it cannot decode.
+            let key =
+                KeyValue::parse(&record).map(|old| record.slice_ref(old.key)).unwrap_or_default();
+            let present = self.view.meta(&key);
+            if !size.try_add(
+                key.len() + record.len() + present.map_or(0, |meta| meta.location.value_len()),
+            ) {
+                break;
+            }
+            self.next_record += 1;
+            if !present.map_or(Ok(false), |meta| self.has_value_of(meta.location, &record))? {
+                let present_revision = present.map_or(0, |meta| meta.mod_revision);
+                part.push(RestoredKey { key, present_revision, record: Some(record) });
+            }
         }
-        let present_revision = difference.present.map_or(0, |item| item.main());
-        Ok(Some(RestoredKey { key: difference.key, present_revision, record }))
+        Ok((size.keys > 0).then_some(part))
     }
 
     /// Reads the record at `present`, and returns true if its value equals that of the encoded record `old`.

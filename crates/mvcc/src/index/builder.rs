@@ -73,6 +73,6 @@ impl IndexBuilder {
             level = above;
         }
         let root = level.pop().map_or_else(Node::empty, |(_, root)| root);
-        Index { root, keys: i64_of(self.key_count) }
+        Index { added: root.space, root, keys: i64_of(self.key_count) }
     }
 }

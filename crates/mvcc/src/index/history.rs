@@ -82,6 +82,12 @@ impl<'a> History<'a> {
         self.older.get().map_or(0, RevisionChunks::len) + self.recent.len()
     }
 
+    /// Returns the size of all records.
+    pub(crate) fn bytes(&self) -> i64 {
+        self.older.get().map_or(0, RevisionChunks::bytes)
+            + self.recent.iter().map(Item::bytes).sum::<i64>()
+    }
+
     /// Returns all revisions in ascending order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &'a Item> + use<'a> {
         self.older.get().into_iter().flat_map(RevisionChunks::iter).chain(self.recent)

@@ -77,6 +77,12 @@ impl Item {
         self.version
     }
 
+    /// Returns the size of the record.
+    #[must_use]
+    pub fn bytes(&self) -> i64 {
+        (self.location.value_len() as u64).cast_signed()
+    }
+
     /// Returns the location of the record.
     #[must_use]
     pub fn location(&self) -> Location {

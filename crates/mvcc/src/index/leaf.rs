@@ -9,6 +9,8 @@ use super::history::{self, History};
 use super::item::Item;
 use super::keys::{Keys, reserve_space};
 use super::older_revisions::OlderRevisions;
+use super::space::Space;
+use std::ops::Range;
 use std::sync::Arc;
 
 limits::limit! {
@@ -47,8 +49,7 @@ impl Clone for Leaf {
 /// The changes of a subtree's counters, which the nodes above it must add to theirs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Delta {
-    /// Change of the number of live keys.
-    pub live: i64,
+    pub space: Space,
     /// Change of the number of keys.
     pub keys: i64,
 }
@@ -112,10 +113,9 @@ impl Leaf {
         History::in_leaf(recent, &self.older, index)
     }
 
-    /// Returns the number of keys that are live at their newest revision.
-    pub(crate) fn live(&self) -> i64 {
-        let live = (0..self.len()).filter(|index| !self.history(*index).newest().is_tombstone());
-        i64_of(live.count())
+    /// Returns the space of the keys at some positions.
+    pub(crate) fn space(&self, positions: Range<usize>) -> Space {
+        positions.map(|index| Space::of_history(self.history(index))).sum()
     }
 
     /// Returns the highest main revision of any key, or 0 if the leaf is empty.
@@ -126,14 +126,14 @@ impl Leaf {
 
     /// Appends a revision to the history of `key`. Inserts the key if the leaf does not have it.
     pub(crate) fn push(&mut self, key: &[u8], item: Item) -> Delta {
-        let is_live = i64::from(!item.is_tombstone());
+        let added = Space::of_item(&item);
         match self.find(key) {
             Ok(index) => {
                 let newest = self.history(index).newest();
                 debug_assert!(newest.revision() < item.revision(), "revisions are ascending");
-                let was_live = i64::from(!newest.is_tombstone());
+                let space = added - Space::of_present(newest);
                 self.append_item(index, item);
-                Delta { live: is_live - was_live, keys: 0 }
+                Delta { space, keys: 0 }
             }
             Err(index) => {
                 let start = self.start(index);
@@ -143,7 +143,7 @@ impl Leaf {
                 // Move the end offsets of this key and of all later keys.
                 self.keys.key_numbers()[index..].iter_mut().for_each(|end| *end += 1);
                 self.older.insert(index);
-                Delta { live: is_live, keys: 1 }
+                Delta { space: added, keys: 1 }
             }
         }
     }
@@ -192,7 +192,12 @@ impl Leaf {
         dropped: &mut impl FnMut(&Item),
     ) -> Delta {
         let (start, end) = (self.start(index), self.end(index));
-        let was_live = i64::from(!self.history(index).newest().is_tombstone());
+        // A compaction keeps the newest revision of a live key, so only the history shrinks.
+        let mut space = Space::default();
+        let dropped = &mut |item: &Item| {
+            space.all_bytes -= item.bytes();
+            dropped(item);
+        };
         let mut recent = self.items[start..end].to_vec();
         if self.older.get(index).is_some() {
             history::prune(&mut recent, self.older.change(index), main, dropped);
@@ -203,11 +208,11 @@ impl Leaf {
         // A compaction drops the oldest revisions, so the key keeps its last `recent.len()` revisions in `items`.
         self.remove_items(index, start, end - recent.len());
         if !recent.is_empty() {
-            return Delta::default();
+            return Delta { space, keys: 0 };
         }
         self.keys.remove(index);
         self.older.remove(index);
-        Delta { live: -was_live, keys: -1 }
+        Delta { space, keys: -1 }
     }
 
     pub(crate) fn split_off(&mut self, index: usize) -> Self {

@@ -9,7 +9,7 @@
 //! live at a revision if it exists then: it was created, and not deleted since.
 //!
 //! Invariants:
-//! - Each subtree has two counters: the number of its live keys, and an upper bound of its newest revision. So counting
+//! - Each subtree has counters: the number of its live keys, their bytes, and an upper bound of its newest revision. So counting
 //!   the keys of a range takes O(log n), plus the time for the leaves that changed since the requested revision.
 //! - A leaf has one buffer for its keys, and another one for the newest few revisions of each key. A key has no
 //!   allocation of its own, unless it has many revisions.
@@ -22,10 +22,12 @@ mod leaf;
 mod node;
 mod older_revisions;
 mod revision_chunks;
+mod space;
 
 pub use builder::IndexBuilder;
 pub use history::History;
 pub use item::Item;
+pub use space::Space;
 
 use leaf::i64_of;
 use node::{Child, Inner, Node, Split};
@@ -86,11 +88,13 @@ pub struct Index {
     root: Child,
     /// The number of keys.
     keys: i64,
+    /// The sum of all revisions that were ever added.
+    added: Space,
 }
 
 impl Default for Index {
     fn default() -> Self {
-        Self { root: Node::empty(), keys: 0 }
+        Self { root: Node::empty(), keys: 0, added: Space::default() }
     }
 }
 
@@ -121,6 +125,7 @@ impl Index {
 
     /// Appends a revision, which must be greater than all others of its key.
     pub fn push(&mut self, key: &[u8], item: Item) {
+        self.added += Space::of_item(&item);
         let (delta, split) = self.root.push(key, item, true);
         self.keys += delta.keys;
         if let Some(Split { sep, right }) = split {
@@ -164,6 +169,28 @@ impl Index {
         }
     }
 
+    /// Returns the present space of the keys in `range`.
+    #[must_use]
+    pub fn space(&self, range: KeyRange<'_>) -> Space {
+        match range {
+            KeyRange::One(key) => self.get(key).map(Space::of_history).unwrap_or_default(),
+            KeyRange::From(from) => space(&self.root, Some(from), None),
+            KeyRange::Between(from, end) if from < end => space(&self.root, Some(from), Some(end)),
+            KeyRange::Between(..) => Space::default(),
+        }
+    }
+
+    /// Returns a sum that only increases. Between two states, no range grows by more than this sum does.
+    #[must_use]
+    pub fn added(&self) -> Space {
+        self.added
+    }
+
+    /// Continues the sum of an index that this one replaces.
+    pub(crate) fn continue_sum(&mut self, previous: &Self) {
+        self.added += previous.added;
+    }
+
     /// Passes the keys in `range` to `on_key` in order, until it returns `Break`. Skips subtrees in which no key has
     /// changed at revision `since` or later; 0 skips nothing. `on_key` receives all keys of the other subtrees,
     /// including unchanged ones.
@@ -190,7 +217,9 @@ impl Index {
         mut on_key: impl FnMut(&[u8], &Item) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let mut skip_leaf = |child: &Child| match &child.node {
-            Node::Leaf(leaf) => child.newest <= main && should_skip(leaf.key_bytes(), child.live),
+            Node::Leaf(leaf) => {
+                child.newest <= main && should_skip(leaf.key_bytes(), child.space.keys)
+            }
             Node::Inner(_) => false,
         };
         self.visit_unless(
@@ -230,11 +259,11 @@ impl Index {
 /// The first key of a range, or its exclusive end. `None` means that the bound excludes no key of the current subtree.
 type Bound<'a> = Option<&'a [u8]>;
 
-/// Returns the number of keys of a subtree that are between the bounds and live at revision `main`. The counter `live`
+/// Returns the number of keys of a subtree that are between the bounds and live at revision `main`. The counter
 /// describes the newest state, so it is used only if the subtree has not changed after `main`.
 fn count(child: &Child, from: Bound<'_>, end: Bound<'_>, main: i64) -> i64 {
     if from.is_none() && end.is_none() && child.newest <= main {
-        return child.live;
+        return child.space.keys;
     }
     match &child.node {
         Node::Leaf(leaf) => {
@@ -251,6 +280,24 @@ fn count(child: &Child, from: Bound<'_>, end: Bound<'_>, main: i64) -> i64 {
                     count(&inner.children()[index], from, end, main)
                 })
                 .sum()
+        }
+    }
+}
+
+fn space(child: &Child, from: Bound<'_>, end: Bound<'_>) -> Space {
+    match &child.node {
+        _ if from.is_none() && end.is_none() => child.space,
+        Node::Leaf(leaf) => {
+            let first = from.map_or(0, |from| leaf.count_below(from));
+            leaf.space(first..end.map_or(leaf.len(), |end| leaf.count_below(end)))
+        }
+        Node::Inner(inner) => {
+            let (first, last) = child_range(inner, from, end);
+            let parts = (first..=last).map(|index| {
+                let (from, end) = child_bounds(index, first, last, from, end);
+                space(&inner.children()[index], from, end)
+            });
+            parts.sum()
         }
     }
 }

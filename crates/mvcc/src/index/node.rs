@@ -8,6 +8,7 @@
 use super::item::Item;
 use super::keys::Keys;
 use super::leaf::{Delta, Leaf, i64_of};
+use super::space::Space;
 use std::sync::Arc;
 
 limits::limit! {
@@ -30,8 +31,7 @@ pub(crate) enum Node {
 #[derive(Clone, Debug)]
 pub(crate) struct Child {
     pub node: Node,
-    /// Number of keys that are live now: their newest revision is not a deletion.
-    pub live: i64,
+    pub space: Space,
     /// An upper bound of the newest revision of all keys. A compaction does not lower it.
     pub newest: i64,
 }
@@ -52,26 +52,19 @@ pub(crate) struct Split {
 
 impl Child {
     pub(crate) fn leaf(leaf: Leaf) -> Self {
-        let (live, newest) = (leaf.live(), leaf.newest());
-        Self { node: Node::Leaf(Arc::new(leaf)), live, newest }
+        let (space, newest) = (leaf.space(0..leaf.len()), leaf.newest());
+        Self { node: Node::Leaf(Arc::new(leaf)), space, newest }
     }
 
     pub(crate) fn inner(inner: Inner) -> Self {
-        let live = inner.children.iter().map(|child| child.live).sum();
+        let space = inner.children.iter().map(|child| child.space).sum();
         let newest = inner.children.iter().map(|child| child.newest).max().unwrap_or_default();
-        Self { node: Node::Inner(Arc::new(inner)), live, newest }
-    }
-
-    fn recount_live(&mut self) {
-        self.live = match &self.node {
-            Node::Leaf(leaf) => leaf.live(),
-            Node::Inner(inner) => inner.children.iter().map(|child| child.live).sum(),
-        };
+        Self { node: Node::Inner(Arc::new(inner)), space, newest }
     }
 
     /// Returns true if the counters show that no key is live at revision `main`.
     pub(crate) fn has_no_live_keys(&self, main: i64) -> bool {
-        self.live == 0 && self.newest <= main
+        self.space.keys == 0 && self.newest <= main
     }
 
     fn is_empty(&self) -> bool {
@@ -100,10 +93,8 @@ impl Child {
             }
             Node::Inner(inner) => Arc::make_mut(inner).push(key, item, is_last),
         };
-        match &split {
-            Some(_) => self.recount_live(),
-            None => self.live += delta.live,
-        }
+        self.space +=
+            delta.space - split.as_ref().map(|split| split.right.space).unwrap_or_default();
         (delta, split)
     }
 
@@ -121,7 +112,7 @@ impl Child {
             },
             Node::Inner(inner) => Arc::make_mut(inner).prune(key, main, dropped),
         };
-        self.live += delta.live;
+        self.space += delta.space;
         delta
     }
 
@@ -140,7 +131,7 @@ impl Child {
             }
             _ => return false,
         }
-        self.live += right.live;
+        self.space += right.space;
         self.newest = self.newest.max(right.newest);
         true
     }
@@ -265,10 +256,10 @@ impl Inner {
         joined
     }
 
-    /// Returns the sum of the children's `live` counters, and the number of children.
+    /// Returns the sum of the children's counters, and the number of children.
     #[cfg(test)]
-    pub(crate) fn counted(&self) -> (i64, usize) {
-        (self.children.iter().map(|child| child.live).sum(), self.children.len())
+    pub(crate) fn counted(&self) -> (Space, usize) {
+        (self.children.iter().map(|child| child.space).sum(), self.children.len())
     }
 }
 

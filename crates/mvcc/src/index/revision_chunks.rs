@@ -25,6 +25,8 @@ pub(crate) struct RevisionChunks {
     /// Each chunk has at least one revision, and all are older than those in `tail`.
     chunks: Vec<Arc<[Item]>>,
     tail: Vec<Item>,
+    /// The size of all records.
+    bytes: i64,
 }
 
 impl RevisionChunks {
@@ -35,6 +37,11 @@ impl RevisionChunks {
             self.join();
         }
         self.tail.push(item);
+        self.bytes += item.bytes();
+    }
+
+    pub(crate) fn bytes(&self) -> i64 {
+        self.bytes
     }
 
     /// Joins the last two chunks, and repeats this until the last chunk has fewer revisions than the one before it, or
@@ -91,6 +98,10 @@ impl RevisionChunks {
 
     /// Removes the revisions before `keep_from`, and passes them to `dropped`.
     pub(crate) fn drop_before(&mut self, keep_from: &Item, dropped: &mut impl FnMut(&Item)) {
+        let dropped = &mut |item: &Item| {
+            self.bytes -= item.bytes();
+            dropped(item);
+        };
         let is_unused = |item: &Item| item.revision() < keep_from.revision();
         let unused_chunks = self.chunks.partition_point(|chunk| is_unused(&chunk[chunk.len() - 1]));
         self.chunks.drain(..unused_chunks).for_each(|chunk| chunk.iter().for_each(&mut *dropped));

@@ -5,7 +5,7 @@
 
 use super::leaf::{LEAF_KEY_BYTES_MAX, LEAF_KEYS_MAX};
 use super::node::{Child, NODE_CHILDREN_MAX, NODE_KEY_BYTES_MAX, Node};
-use super::{Index, IndexBuilder, Item, KeyRange};
+use super::{Index, IndexBuilder, Item, KeyRange, Space};
 use backend::{Location, Revision};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -27,9 +27,10 @@ fn key(random: &mut Rng, keys: u64) -> Vec<u8> {
 
 fn item(main: i64, tombstone: bool) -> Item {
     let revision = Revision { main, sub: 0 };
+    let location = Location { len: 100 + u32::try_from(main % 50).unwrap(), ..Location::default() };
     match tombstone {
-        true => Item::tombstone(revision, Location::default()),
-        false => Item::put(revision, main, 1, Location::default()),
+        true => Item::tombstone(revision, location),
+        false => Item::put(revision, main, 1, location),
     }
 }
 
@@ -77,6 +78,12 @@ fn check(index: &Index, model: &Model, main: i64) {
                 .filter(|(key, items)| inside(&key.as_slice()) && put_at(items, rev).is_some())
                 .map(|(key, _)| key.clone())
                 .collect();
+            let space_of = |items: &Vec<Item>| Space {
+                all_bytes: items.iter().map(Item::bytes).sum(),
+                ..Space::of_item(&items[items.len() - 1])
+            };
+            let in_range = model.iter().filter(|(key, _)| inside(&key.as_slice()));
+            assert_eq!(index.space(range), in_range.map(|(_, items)| space_of(items)).sum());
             assert_eq!(index.count(range, rev), i64::try_from(expected.len()).unwrap());
             let mut found = Vec::new();
             let _ = index.visit(range, 0, |key, history| {
@@ -114,7 +121,7 @@ fn check(index: &Index, model: &Model, main: i64) {
 fn check_counts(child: &Child) -> usize {
     match &child.node {
         Node::Leaf(leaf) => {
-            assert_eq!(child.live, leaf.live());
+            assert_eq!(child.space, leaf.space(0..leaf.len()));
             assert!(child.newest >= leaf.newest());
             // Only the number of keys is checked: a leaf with long keys can exceed the byte limit until the next key is
             // added.
@@ -122,8 +129,8 @@ fn check_counts(child: &Child) -> usize {
             1
         }
         Node::Inner(inner) => {
-            let (live_keys, child_count) = inner.counted();
-            assert_eq!(child.live, live_keys);
+            let (space, child_count) = inner.counted();
+            assert_eq!(child.space, space);
             assert!(child_count > 0);
             let depths: Vec<_> = inner.children().iter().map(check_counts).collect();
             assert!(depths.iter().all(|depth| *depth == depths[0]), "leaves are equally deep");

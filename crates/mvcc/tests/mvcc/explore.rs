@@ -331,12 +331,15 @@ fn restored_keys_have_the_values_of_the_revision() {
             store.member.shrink();
         }
         let (mut restored, keys_max) = (present.clone(), 1 + random.below(5));
+        let mut last_creation = None;
         while let Some(part) = restoration.next_part(keys_max, 600).unwrap() {
             assert!(part.len() <= keys_max);
             for change in part {
                 let meta = view.meta(&change.key).map_or(0, |meta| meta.mod_revision);
                 assert_eq!(change.present_revision, meta);
                 let record = change.record.as_ref().map(|record| KeyValue::parse(record).unwrap());
+                let creation = record.as_ref().map(|record| record.create_revision);
+                assert!(std::mem::replace(&mut last_creation, creation) <= creation, "seed {seed}");
                 let value = record.map(|record| record.value.to_vec());
                 assert_ne!(value.as_ref(), present.get(&change.key[..]), "nothing would change");
                 match value {

@@ -162,7 +162,7 @@ impl Gate {
             span.start_inner(operation);
         }
         let call = Call { resources: &self.resources, caller: self.caller(record) };
-        let has_rules = self.resources.rules.may_exist() && self.counter.is_some();
+        let has_rules = self.resources.rules.may_limit_clients() && self.counter.is_some();
         let delay = if has_rules { call.check_rules(method, request)? } else { Duration::ZERO };
         Ok(Entered { method, call, delay })
     }
@@ -441,6 +441,7 @@ impl<'a> Call<'a> {
         self.resources
             .rules
             .check_call(self.caller.connection.sender(&identity.unwrap_or_default()))
+            .inspect_err(|error| self.resources.effects.count_call(method, error))
             .inspect_err(|error| self.refused(method, request, error))
     }
 

@@ -11,6 +11,7 @@ use crate::call::connection::Origin;
 use crate::call::request::Request;
 use crate::call::watched_ranges::WatchedRange;
 use crate::methods::Method;
+use crate::overload::rule_error;
 use crate::status::Cause;
 use api::etcdserverpb::{InternalRaftRequest, RangeRequest};
 use bytes::Bytes;
@@ -150,6 +151,7 @@ fn write_line(
         method = method.short_name(),
         request = shortened(description()),
         cause = cause.name(),
+        limit = rule_error::limit_of(error),
         error = &*error.message,
         "failed to apply request"
     );

@@ -12,7 +12,7 @@ use crate::call::usage_requests::UsageRequests;
 use crate::methods::Method;
 use crate::overload::effects::Effects;
 use crate::overload::freezes::Freezes;
-use crate::overload::rules::Rules;
+use crate::overload::rules::{Reservation, Rules};
 use crate::overload::space_queue::SpaceQueue;
 use crate::overload::write_window::WriteWindow;
 use crate::status::status;
@@ -72,6 +72,8 @@ pub(crate) struct PreparedCall {
     pub share: Option<MemoryShare>,
     /// Whether the records are read while the response is sent.
     pub is_deferred: bool,
+    /// Empty until the limits have accepted a write.
+    pub reservation: Reservation,
 }
 
 impl Resources {
@@ -131,7 +133,12 @@ impl Resources {
             request.response_bytes(&self.server, &identity, DEFERRED_RESPONSE_BYTES.get());
         if bytes >= DEFERRED_RESPONSE_BYTES.get() {
             if caller.accepts_parts && !self.server.may_have_members_before_3_7() {
-                return Ok(PreparedCall { identity, share: None, is_deferred: true });
+                return Ok(PreparedCall {
+                    identity,
+                    share: None,
+                    is_deferred: true,
+                    reservation: Reservation::default(),
+                });
             }
             // Only a transaction that reads the same keys again and again can exceed this size.
             let max = (self.server.config().requests.memory_budget / 4)
@@ -144,11 +151,21 @@ impl Resources {
             }
         }
         let Some(share) = self.reserve_if_large(bytes, &caller.connection).await? else {
-            return Ok(PreparedCall { identity, share: None, is_deferred: false });
+            return Ok(PreparedCall {
+                identity,
+                share: None,
+                is_deferred: false,
+                reservation: Reservation::default(),
+            });
         };
         // Users and permissions can have changed while the response waited for memory.
         let identity = self.server.identify(&caller.credentials).await.map_err(status)?;
-        Ok(PreparedCall { identity, share: Some(share), is_deferred: false })
+        Ok(PreparedCall {
+            identity,
+            share: Some(share),
+            is_deferred: false,
+            reservation: Reservation::default(),
+        })
     }
 
     /// Reserves memory for a response of `bytes` bytes, and waits if the budget is exhausted. Returns `None` for a

@@ -394,7 +394,7 @@ mod tests {
             health(&member.server, &metrics, GET, "").await;
         }
         let headers = http::HeaderMap::new();
-        let page = metrics.page(&member.server, &headers).await.into_body().collect().await;
+        let page = metrics.page(&member.server, &headers, true).await.into_body().collect().await;
         let page = page.expect("a whole body").to_bytes();
         let page = String::from_utf8_lossy(&page);
         for line in ["etcd_server_health_success 1", "etcd_server_health_failures 2"] {

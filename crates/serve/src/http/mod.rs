@@ -168,7 +168,7 @@ impl Http {
         let probe = if segments.first() == Some(&"livez") { Probe::Live } else { Probe::Ready };
         match segments[..] {
             // Compat: accepts any method.
-            ["metrics"] => self.metrics.page(&self.server, &request.headers).await,
+            ["metrics"] => self.metrics.page(&self.server, &request.headers, is_client_port).await,
             ["health"] => health::health(&self.server, &self.metrics, is_get, query).await,
             ["livez" | "readyz"] => {
                 health::run_all(&self.server, &self.metrics, probe, is_get, query).await

@@ -27,6 +27,7 @@ use crate::audit::AuditLog;
 use crate::blocking::block_in_place;
 use crate::body::{Response, whole};
 use crate::encoding::wants_gzip;
+use crate::overload::rules::Rules;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::{HeaderMap, HeaderValue, header};
@@ -35,7 +36,7 @@ use server::Server;
 use server::metrics::{Counter, Gauge};
 use std::collections::BTreeMap;
 use std::io::Write as _;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use text::Page;
 
 /// Compat: the value of the label for the Go version.
@@ -71,6 +72,7 @@ pub struct Metrics {
     /// The audit log, if there is one.
     audit: OnceLock<Arc<AuditLog>>,
     pub(crate) certificates: OnceLock<certificates::Certificates>,
+    pub(crate) rules: OnceLock<Weak<Rules>>,
 }
 
 /// The results of one health check.
@@ -94,6 +96,7 @@ impl Metrics {
             open_scrapes: Gauge::default(),
             audit: OnceLock::new(),
             certificates: OnceLock::new(),
+            rules: OnceLock::new(),
         }
     }
 
@@ -116,8 +119,14 @@ impl Metrics {
         if healthy { results.healthy += 1 } else { results.unhealthy += 1 }
     }
 
-    /// Returns the page, compressed with gzip if the `headers` of the request accept that.
-    pub(crate) async fn page(&self, server: &Server, headers: &HeaderMap) -> Response {
+    /// Returns the page, compressed with gzip if the `headers` of the request accept that. A client port is open to
+    /// all tenants, so its page names no rules.
+    pub(crate) async fn page(
+        &self,
+        server: &Server,
+        headers: &HeaderMap,
+        is_client_port: bool,
+    ) -> Response {
         let scrape = OpenScrape::start(&self.open_scrapes);
         let certificates = self.certificates.get().cloned().unwrap_or_default();
         let (process, expiries) =
@@ -133,6 +142,11 @@ impl Metrics {
         // With many prefixes, this takes milliseconds.
         block_in_place(|| {
             names::usage::written_bytes(&mut page, &self.requests.usage);
+            if let Some(rules) =
+                self.rules.get().and_then(Weak::upgrade).filter(|_| !is_client_port)
+            {
+                names::usage::limits(&mut page, &rules.list(None).rules);
+            }
         });
         self.render(&mut page);
         let help = "Time at which the first certificate of this member, or of a connected client, expires.";
@@ -241,7 +255,7 @@ mod tests {
     #[tokio::test]
     async fn a_cancelled_scrape_is_not_counted_as_open() {
         let (member, metrics) = (Member::start().await, Metrics::new(false));
-        drop(metrics.page(&member.server, &HeaderMap::new()).now_or_never());
+        drop(metrics.page(&member.server, &HeaderMap::new(), true).now_or_never());
         assert_eq!(metrics.open_scrapes.get(), 0);
         member.server.stop().await;
     }

@@ -1,7 +1,9 @@
 //! Records whose requests were delayed or rejected, and by which limit.
 
 use super::account::{Sender, hash};
+use crate::methods::Method;
 use api::quoratepb::Effect;
+use grpc::Status;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::Duration;
@@ -31,6 +33,8 @@ pub(crate) struct Effects(Mutex<State>);
 struct State {
     rows: HashMap<u64, (Instant, Effect)>,
     totals: [u64; 3],
+    /// The calls that a rule or a freeze has rejected, by the index of their method.
+    rejected_calls: HashMap<usize, u64>,
     pruned_at: Option<Instant>,
 }
 
@@ -67,6 +71,17 @@ impl Effects {
         let (time, row) = state.rows.entry(id).or_insert_with(|| (now, new()));
         *time = now;
         *[&mut row.delayed, &mut row.rejected, &mut row.reported][action as usize] += 1;
+    }
+
+    /// Counts a failed call if a rule or a freeze has rejected it. Alerts subtract these from the failures of the cluster.
+    pub(crate) fn count_call(&self, method: Method, error: &Status) {
+        if !error.details.is_empty() {
+            *self.0.lock().rejected_calls.entry(method.index()).or_default() += 1;
+        }
+    }
+
+    pub(crate) fn rejected_calls(&self, method: Method) -> u64 {
+        self.0.lock().rejected_calls.get(&method.index()).copied().unwrap_or_default()
     }
 
     /// Returns the rows with the most requests first.

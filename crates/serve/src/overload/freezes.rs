@@ -1,7 +1,7 @@
 //! Rejects the writes to frozen prefixes, also those of root. The end of a lease still deletes its keys.
 
 use super::changes::{Change, PossibleChanges};
-use super::prefix_map::PrefixMap;
+use super::rule_error;
 use crate::status::read_status;
 use bytes::Bytes;
 use grpc::{Code, Status};
@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use server::{Identity, Server};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use usage::PrefixMap;
 use usage::reserved::{self, FREEZES, FREEZES_END, Freeze};
 
 /// The freezes in a member's store.
@@ -49,7 +50,10 @@ impl Freezes {
             if let Some(frozen) = frozen.filter(|_| !reserved::contains(key, range_end)) {
                 // The reason is not for other tenants.
                 result = Err(match server.auth().check_write(identity.info(), key, range_end) {
-                    Ok(()) => Status::new(Code::FailedPrecondition, frozen.message.clone()),
+                    Ok(()) => rule_error::new(
+                        Status::new(Code::FailedPrecondition, frozen.message.clone()),
+                        "freeze",
+                    ),
                     Err(denied) => denied.into(),
                 });
             }

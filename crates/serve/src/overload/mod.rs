@@ -12,7 +12,9 @@ pub(crate) mod held_rules;
 #[cfg(test)]
 mod model;
 pub(crate) mod pool;
-mod prefix_map;
+mod prefix_space;
+pub(crate) mod rule_error;
+mod rule_set;
 mod rule_state;
 pub(crate) mod rules;
 pub(crate) mod space_queue;

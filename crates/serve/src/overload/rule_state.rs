@@ -1,28 +1,21 @@
 //! The amounts that the target of a rule has used, as far as this member knows.
 
 use super::account::Account;
-use mvcc::{Read as _, SizeQuery, View};
-use parking_lot::Mutex;
+use super::prefix_space::PrefixSpace;
+use mvcc::Space;
 use server::Server;
-use std::cell::Cell;
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
-use usage::rule::Limit;
+use usage::rule::{Limit, Rule};
 
 /// The time whose rate an idle client may use at once.
 const BURST: Duration = Duration::from_secs(1);
 
 /// The longest delay for a rate. It is well below the timeouts of clients, so that they learn of a rejection.
 const DELAY_MAX: Duration = Duration::from_secs(2);
-
-/// The minimum time between two measurements of a prefix.
-const MEASUREMENT_PERIOD: Duration = Duration::from_millis(100);
-
-/// Keys of a new rule's prefix that are measured before the next request, and not in the background.
-const QUICK_KEYS_MAX: u64 = 10_000;
 
 #[derive(Debug, Default)]
 pub(super) struct RuleState {
@@ -32,10 +25,9 @@ pub(super) struct RuleState {
     connections: HashMap<u64, Weak<Account>>,
     /// The leases that this member has granted. The reference is alive while the grant is in progress.
     leases: HashMap<i64, Weak<()>>,
-    /// The last measurement, plus the writes that were accepted since its start.
-    pub stored: Size,
-    /// The writes that were accepted since the start of the latest measurement.
-    added: Size,
+    pub space: PrefixSpace,
+    /// The number of rejected requests for each [`Limit`].
+    pub rejected: [u64; Limit::NAMES.len()],
 }
 
 /// Measures an amount per second.
@@ -60,26 +52,6 @@ impl RateMeter {
     }
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Size {
-    pub bytes: u64,
-    pub keys: u64,
-}
-
-impl Size {
-    pub(super) fn plus(self, other: Self) -> Self {
-        Self { bytes: self.bytes + other.bytes, keys: self.keys + other.keys }
-    }
-
-    fn of(view: &View, prefix: &str, keys_max: u64) -> Option<Self> {
-        let (query, visited) =
-            (SizeQuery { prefix: prefix.to_owned().into(), depth: 1, rows: 1 }, Cell::new(0));
-        let (_, total) =
-            view.key_sizes(&query, || visited.replace(visited.get() + 1) > keys_max)?;
-        Some(Self { bytes: total.bytes + total.old_bytes, keys: total.keys })
-    }
-}
-
 impl RuleState {
     /// Returns the delay after which `amount` keeps the rate, or `None` if that is too long.
     pub(super) fn delay(&mut self, amount: u64, per_second: u64) -> Option<Duration> {
@@ -95,10 +67,10 @@ impl RuleState {
         Some(delay)
     }
 
-    pub(super) fn used(&self, limit: Limit, server: &Server) -> u64 {
+    pub(super) fn used(&self, limit: Limit, server: &Server, stored: Space) -> u64 {
         match limit {
-            Limit::Bytes => self.stored.bytes,
-            Limit::Keys => self.stored.keys,
+            Limit::Bytes => stored.bytes.cast_unsigned(),
+            Limit::Keys => stored.keys.cast_unsigned(),
             Limit::WriteRate | Limit::RequestRate => self.rate.at(Instant::now()).previous,
             Limit::Connections => {
                 self.connections.values().filter(|open| open.strong_count() > 0).count() as u64
@@ -109,9 +81,9 @@ impl RuleState {
     }
 
     /// Forgets what depends on the previous limits.
-    pub(super) fn restart(&mut self, connections_max: Option<u64>) {
+    pub(super) fn restart(&mut self, rule: &Rule) {
         self.busy_until = None;
-        if connections_max.is_some_and(|max| self.connections.len() as u64 > max) {
+        if rule.max(Limit::Connections).is_some_and(|max| self.connections.len() as u64 > max) {
             self.connections.clear();
         }
     }
@@ -157,43 +129,6 @@ impl RuleState {
             leases.insert(id, Arc::downgrade(grant));
         }
         has_room
-    }
-
-    pub(super) fn add_write(&mut self, size: Size) {
-        (self.stored, self.added) = (self.stored.plus(size), self.added.plus(size));
-    }
-
-    /// Creates the state of a prefix, and the task that measures the prefix for as long as that state exists. This also
-    /// finds deletions, compactions and the writes through other members.
-    pub(super) fn of_prefix(
-        server: Server,
-        prefix: Arc<str>,
-    ) -> (Arc<Mutex<Self>>, impl Future<Output = Option<()>>) {
-        let stored = Size::of(&server.view(), &prefix, QUICK_KEYS_MAX).unwrap_or_default();
-        let state = Arc::new(Mutex::new(Self { stored, ..Self::default() }));
-        let (weak, mut measured, mut took) = (Arc::downgrade(&state), None, Duration::ZERO);
-        let task = async move {
-            loop {
-                // The measurements may use a twentieth of a processor.
-                tokio::time::timeout(MEASUREMENT_PERIOD.max(took * 20), server.stopping())
-                    .await
-                    .err()?;
-                let (state, view, prefix) = (weak.upgrade()?, server.view(), Arc::clone(&prefix));
-                let version = Some((view.revision(), server.status().in_use_bytes));
-                if std::mem::take(&mut state.lock().added) != Size::default() || version != measured
-                {
-                    let started = Instant::now();
-                    let size =
-                        tokio::task::spawn_blocking(move || Size::of(&view, &prefix, u64::MAX))
-                            .await
-                            .ok()??;
-                    let mut state = state.lock();
-                    (state.stored, measured, took) =
-                        (size.plus(state.added), version, started.elapsed());
-                }
-            }
-        };
-        (state, task)
     }
 }
 

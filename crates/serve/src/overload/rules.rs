@@ -4,19 +4,18 @@ use super::account::Sender;
 use super::changes::{Change, PossibleChanges};
 use super::effects::{Action, Effects};
 use super::held_rules::HeldRules;
-use super::rule_state::{RuleState, Size};
+use super::rule_error;
+use super::rule_set::{ActiveRule, RuleSet};
 use api::etcdserverpb::PutRequest;
-use api::quoratepb::{LimitUse, RuleUse};
+use api::quoratepb::{LimitUse, RuleUse, RulesResponse};
 use bytes::Bytes;
 use grpc::{Code, Status};
-use mvcc::{KeyRange, RangeQuery, Read as _};
+use mvcc::{KeyRange, RangeQuery, Read as _, Space};
 use parking_lot::Mutex;
 use server::{Identity, Server};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::runtime::Handle;
 use usage::reserved;
 use usage::rule::{self, KEYS_END, KEYS_START, Limit, Rule, Target};
 
@@ -24,19 +23,25 @@ use usage::rule::{self, KEYS_END, KEYS_START, Limit, Rule, Target};
 pub(crate) struct Rules {
     pub held: Arc<HeldRules>,
     server: Server,
-    runtime: Handle,
     effects: Arc<Effects>,
     /// The last [`Server::rules_version`] without any rule.
     empty_version: AtomicU64,
-    loaded: Mutex<(u64, Arc<[ActiveRule]>)>,
+    /// The last one without a rule for clients.
+    version_without_clients: AtomicU64,
+    loaded: Mutex<(u64, Arc<RuleSet>)>,
 }
 
-struct ActiveRule {
-    rule: Rule,
-    /// The text of its limits.
-    value: String,
-    is_held: bool,
-    state: Arc<Mutex<RuleState>>,
+/// The space that a write in progress needs in prefixes with limits. It counts until this is dropped.
+#[derive(Default)]
+pub(crate) struct Reservation(Vec<(Arc<ActiveRule>, Space)>);
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        for (active, growth) in &self.0 {
+            let space = &mut active.state.lock().space;
+            space.pending = space.pending - *growth;
+        }
+    }
 }
 
 const RESERVED: KeyRange<'static> =
@@ -47,22 +52,22 @@ impl Rules {
         Self {
             held: Arc::new(HeldRules::new(server.clone())),
             server,
-            runtime: Handle::current(),
             effects,
             empty_version: 0.into(),
+            version_without_clients: 0.into(),
             loaded: <_>::default(),
         }
     }
 
     #[inline]
-    pub(crate) fn may_exist(&self) -> bool {
-        self.server.rules_version() != self.empty_version.load(Relaxed)
+    pub(crate) fn may_limit_clients(&self) -> bool {
+        self.server.rules_version() != self.version_without_clients.load(Relaxed)
     }
 
     /// Applies the limits for connections and requests. Returns the time for which the call must wait.
     pub(crate) fn check_call(&self, sender: Sender<'_>) -> Result<Duration, Status> {
         let mut delay = Duration::ZERO;
-        for active in self.current().iter().filter(|active| active.applies_to(sender)) {
+        for active in self.current().of_sender(sender) {
             let max = active.rule.max(Limit::Connections).unwrap_or(u64::MAX);
             if !active.state.lock().admits(sender.account, max) {
                 self.exceeded(active, Limit::Connections, sender)?;
@@ -90,99 +95,89 @@ impl Rules {
         Ok(grant)
     }
 
-    /// Protects the reserved keys, and applies the limits of prefixes. Returns the time for which the write must wait.
+    /// Protects the reserved keys, and applies the limits of prefixes. Also returns the time for which the write must wait.
     #[inline]
     pub(crate) fn check_write(
         &self,
         request: &impl PossibleChanges,
         identity: &Identity,
         sender: Sender<'_>,
-    ) -> Result<Duration, Status> {
-        let mut matters = self.may_exist();
+    ) -> Result<(Reservation, Duration), Status> {
+        let may_exist = self.server.rules_version() != self.empty_version.load(Relaxed);
+        let (rules, mut allowed) = (may_exist.then(|| self.current()), Ok(()));
+        let mut limited: Vec<(&Arc<ActiveRule>, &PutRequest)> = Vec::new();
         request.visit(&mut |change| {
-            matters |= match change {
-                Change::Put(put) => reserved::is_key(&put.key),
-                Change::Delete(delete) => {
-                    KeyRange::new(&delete.key, &delete.range_end).overlaps(RESERVED)
-                }
+            let (key, range_end) = change.range();
+            if allowed.is_ok() && (reserved::is_key(key) || !range_end.is_empty()) {
+                allowed = self.check_reserved(change, identity);
+            } else if let (Change::Put(put), Some(rules)) = (change, &rules) {
+                limited.extend(rules.by_prefix.of_key(key).map(|active| (active, put)));
             }
         });
-        if !matters {
-            return Ok(Duration::ZERO);
+        allowed?;
+        let (mut reservation, mut delay) = (Reservation::default(), Duration::ZERO);
+        if limited.is_empty() {
+            return Ok((reservation, delay));
         }
-        let mut changes = Vec::new();
-        request.visit(&mut |change| changes.push(change));
-        self.check_changes(&changes, identity, sender)
+        // A user without permission must not use up the limits of a prefix.
+        let auth = self.server.auth();
+        limited
+            .retain(|(_, put)| auth.check_write(identity.info(), &put.key, &Bytes::new()).is_ok());
+        limited.sort_by_key(|(active, _)| Arc::as_ptr(active));
+        for group in limited.chunk_by(|one, other| Arc::ptr_eq(one.0, other.0)) {
+            let active = group[0].0;
+            let puts = group.iter().map(|(_, put)| *put);
+            let (growth, exceeded) = self.reserve(active, puts.clone());
+            reservation.0.push((Arc::clone(active), growth));
+            exceeded.map_or(Ok(()), |limit| self.exceeded(active, limit, sender))?;
+            // A put that keeps its value writes the whole record again.
+            let bytes = match puts.clone().any(|put| put.ignore_value) {
+                true => growth.all_bytes.cast_unsigned(),
+                false => puts.map(|put| (put.key.len() + put.value.len()) as u64).sum(),
+            };
+            delay = delay.max(self.check_rate(active, Limit::WriteRate, bytes, sender)?);
+        }
+        Ok((reservation, delay))
     }
 
-    fn check_changes(
+    fn check_reserved(&self, change: Change<'_>, identity: &Identity) -> Result<(), Status> {
+        let (key, range_end) = change.range();
+        let overlaps = KeyRange::new(key, range_end).overlaps(RESERVED);
+        if reserved::is_key(key) || (overlaps && self.server.view().count(RESERVED) > 0) {
+            self.server.auth().check_admin(identity.info())?;
+        }
+        match change {
+            Change::Put(put) if rule::is_key(key) => Rule::parse(key, &put.value)
+                .map(drop)
+                .map_err(|text| Status::new(Code::InvalidArgument, text)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Counts the growth by some puts as pending, unless the rule rejects them. Also returns the limit that they exceed.
+    fn reserve<'a>(
         &self,
-        changes: &[Change<'_>],
-        identity: &Identity,
-        sender: Sender<'_>,
-    ) -> Result<Duration, Status> {
-        let (rules, auth, mut puts) = (self.current(), self.server.auth(), Vec::new());
-        for change in changes {
-            match *change {
-                Change::Put(put) if reserved::is_key(&put.key) => {
-                    auth.check_admin(identity.info())?;
-                    if rule::is_key(&put.key) {
-                        Rule::parse(&put.key, &put.value)
-                            .map_err(|text| Status::new(Code::InvalidArgument, text))?;
-                    }
-                }
-                // A user without permission must not use up the limits of a prefix.
-                Change::Put(put) => puts.extend(
-                    auth.check_write(identity.info(), &put.key, &Bytes::new())
-                        .is_ok()
-                        .then_some(put),
-                ),
-                Change::Delete(delete) => {
-                    let overlaps = KeyRange::new(&delete.key, &delete.range_end).overlaps(RESERVED);
-                    if reserved::is_key(&delete.key)
-                        || (overlaps && self.server.view().count(RESERVED) > 0)
-                    {
-                        auth.check_admin(identity.info())?;
-                    }
-                }
-            }
-        }
-        let sizes: Vec<_> = rules
-            .iter()
-            .filter_map(|active| Some((active, self.added_size(active, &puts)?)))
-            .collect();
-        let mut delay = Duration::ZERO;
-        for &(active, added) in &sizes {
-            let total = active.state.lock().stored.plus(added);
-            let exceeds = |limit, amount| active.rule.max(limit).is_some_and(|max| amount > max);
-            if exceeds(Limit::Bytes, total.bytes) {
-                self.exceeded(active, Limit::Bytes, sender)?;
-            }
-            if added.keys > 0 && exceeds(Limit::Keys, total.keys) {
-                self.exceeded(active, Limit::Keys, sender)?;
-            }
-            delay = delay.max(self.check_rate(active, Limit::WriteRate, added.bytes, sender)?);
-        }
-        sizes.into_iter().for_each(|(active, added)| active.state.lock().add_write(added));
-        Ok(delay)
+        active: &ActiveRule,
+        puts: impl Iterator<Item = &'a PutRequest> + Clone,
+    ) -> (Space, Option<Limit>) {
+        let (keys, counts_history) =
+            (active.keys().expect("the rule has a prefix"), self.counts_history());
+        let space = &mut active.state.lock().space;
+        let (growth, exceeded) =
+            space.check(&self.server.view(), (&active.rule, keys), puts, counts_history);
+        let is_accepted = exceeded.is_none() || active.rule.is_report_only;
+        let growth = if is_accepted { growth } else { Space::default() };
+        space.pending += growth;
+        (growth, exceeded)
     }
 
-    /// Returns what the puts add to the prefix of a rule, if any of them is in that prefix.
-    fn added_size(&self, active: &ActiveRule, puts: &[&PutRequest]) -> Option<Size> {
-        let Target::Prefix(prefix) = &active.rule.target else { return None };
-        let size = |put: &&PutRequest| {
-            let previous = self.server.view().meta(&put.key);
-            let kept =
-                previous.filter(|_| put.ignore_value).map_or(0, |meta| meta.location.value_len());
-            Size {
-                bytes: kept.max(put.key.len() + put.value.len()) as u64,
-                keys: previous.is_none().into(),
-            }
-        };
-        puts.iter()
-            .filter(|put| put.key.starts_with(prefix.as_bytes()))
-            .map(size)
-            .reduce(Size::plus)
+    fn quota_bytes(&self) -> u64 {
+        self.server.config().store.quota_bytes.unwrap_or(0)
+    }
+
+    fn counts_history(&self) -> bool {
+        rule::counts_history(self.server.file_bytes(), self.quota_bytes())
+            && rule::counts_history(self.server.status().in_use_bytes, self.quota_bytes())
     }
 
     fn check_count(
@@ -191,12 +186,10 @@ impl Rules {
         sender: Sender<'_>,
         has_room: impl Fn(&ActiveRule, u64) -> bool,
     ) -> Result<(), Status> {
-        let is_full = |active: &&ActiveRule| {
-            active.applies_to(sender)
-                && active.rule.max(limit).is_some_and(|max| !has_room(active, max))
-        };
+        let is_full =
+            |active: &&ActiveRule| active.rule.max(limit).is_some_and(|max| !has_room(active, max));
         self.current()
-            .iter()
+            .of_sender(sender)
             .filter(is_full)
             .try_for_each(|active| self.exceeded(active, limit, sender))
     }
@@ -227,17 +220,22 @@ impl Rules {
         limit: Limit,
         sender: Sender<'_>,
     ) -> Result<(), Status> {
-        let (action, result) = match limit {
-            _ if active.rule.is_report_only => (Action::Reported, Ok(())),
-            Limit::Bytes | Limit::Keys => (Action::Rejected, Err(api::Error::NoSpace.into())),
-            _ => (Action::Rejected, Err(api::Error::TooManyRequests.into())),
+        let target = active.target();
+        if active.rule.is_report_only {
+            self.effects.record_rule(limit.name(), &target, sender, Action::Reported);
+            return Ok(());
+        }
+        self.effects.record_rule(limit.name(), &target, sender, Action::Rejected);
+        active.state.lock().rejected[limit as usize] += 1;
+        let error = match limit {
+            Limit::Bytes | Limit::Keys => api::Error::NoSpace,
+            _ => api::Error::TooManyRequests,
         };
-        self.effects.record_rule(limit.name(), &active.target(), sender, action);
-        result
+        Err(rule_error::new(error.into(), &format!("{} of {target}", limit.name())))
     }
 
     /// Returns the rules that a caller may see, with their use. Without a caller, returns all.
-    pub(crate) fn list(&self, caller: Option<(&Identity, Sender<'_>)>) -> Vec<RuleUse> {
+    pub(crate) fn list(&self, caller: Option<(&Identity, Sender<'_>)>) -> RulesResponse {
         let (auth, rules) = (self.server.auth(), self.current());
         let applies =
             |active: &ActiveRule| caller.is_some_and(|(_, sender)| active.applies_to(sender));
@@ -263,28 +261,38 @@ impl Rules {
                 applies(active) || auth.check_admin(identity.info()).is_ok()
             }
         };
+        let (view, counts_history) = (self.server.view(), self.counts_history());
         let row = |active: &ActiveRule| {
+            let stored = active.keys().map(|keys| view.space(keys)).unwrap_or_default();
             let state = active.state.lock();
             let limits = active.rule.limits().map(|(limit, max)| LimitUse {
                 name: limit.name().to_owned(),
-                used: state.used(limit, &self.server),
+                used: state.used(limit, &self.server, stored),
                 max,
+                rejected: state.rejected[limit as usize],
             });
             RuleUse {
-                target: active.rule.target.words().join(" "),
+                target: active.target(),
                 key: active.rule.target.key(),
-                value: active.value.clone(),
+                value: String::from_utf8_lossy(&active.value).into_owned(),
+                history_bytes: (stored.all_bytes - stored.bytes).cast_unsigned(),
+                counts_history,
                 limits: limits.collect(),
                 is_report_only: active.rule.is_report_only,
                 is_held: active.is_held,
                 applies_to_caller: applies(active),
             }
         };
-        rules.iter().filter(is_visible).map(row).collect()
+        RulesResponse {
+            header: Some(self.server.headers().at(view.revision())),
+            rules: rules.by_key.values().map(Arc::as_ref).filter(is_visible).map(row).collect(),
+            store_bytes: self.server.status().in_use_bytes,
+            quota_bytes: self.quota_bytes(),
+        }
     }
 
     /// Returns the rules. After a failed read, the previous ones stay until the next call.
-    fn current(&self) -> Arc<[ActiveRule]> {
+    fn current(&self) -> Arc<RuleSet> {
         let mut loaded = self.loaded.lock();
         let version = self.server.rules_version();
         let all =
@@ -298,58 +306,15 @@ impl Rules {
                 .rules()
                 .into_iter()
                 .map(|(key, value)| (key.into(), (value.into(), true)));
-            let texts: BTreeMap<Bytes, (Bytes, bool)> =
-                stored.map(|kv| (kv.key, (kv.value, false))).chain(held).collect();
-            let rules = texts.into_iter().filter_map(|(key, (value, is_held))| {
-                let warn = |error: &String| {
-                    tracing::warn!(key = go::quote(&key), error, "ignored an invalid limit")
-                };
-                let rule = Rule::parse(&key, &value).inspect_err(warn).ok()?;
-                let (state, value) =
-                    (self.state_of(&rule, &loaded.1), String::from_utf8_lossy(&value).into_owned());
-                Some(ActiveRule { rule, value, is_held, state })
-            });
-            *loaded = (version, rules.collect());
-            if loaded.1.is_empty() {
+            let texts = stored.map(|kv| (kv.key, (kv.value, false))).chain(held).collect();
+            *loaded = (version, Arc::new(loaded.1.updated(texts)));
+            if loaded.1.by_key.is_empty() {
                 self.empty_version.store(version, Relaxed);
+            }
+            if !loaded.1.has_rules_for_clients() {
+                self.version_without_clients.store(version, Relaxed);
             }
         }
         Arc::clone(&loaded.1)
-    }
-
-    fn state_of(&self, rule: &Rule, previous: &[ActiveRule]) -> Arc<Mutex<RuleState>> {
-        match (previous.iter().find(|old| old.rule.target == rule.target), &rule.target) {
-            (Some(old), _) => {
-                if old.rule != *rule {
-                    old.state.lock().restart(rule.max(Limit::Connections));
-                }
-                Arc::clone(&old.state)
-            }
-            (None, Target::Prefix(prefix)) => {
-                let (state, measuring) =
-                    RuleState::of_prefix(self.server.clone(), prefix.as_str().into());
-                self.runtime.spawn(measuring);
-                state
-            }
-            (None, _) => Arc::default(),
-        }
-    }
-}
-
-impl ActiveRule {
-    fn applies_to(&self, sender: Sender<'_>) -> bool {
-        match &self.rule.target {
-            Target::Prefix(_) => false,
-            Target::User(name) => name == sender.user,
-            Target::Certificate(name) => **name == *sender.account.certificate,
-            Target::Address(address) => sender.account.address == Some(*address),
-            Target::Subnet(subnet) => {
-                sender.account.address.is_some_and(|address| subnet.contains(&address))
-            }
-        }
-    }
-
-    fn target(&self) -> String {
-        self.rule.target.words().join(" ")
     }
 }

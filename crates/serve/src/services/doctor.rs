@@ -41,14 +41,14 @@ pub(crate) async fn own_facts(
         status: Some(maintenance::own_status(server)),
         activity: Some(activity),
         effects: resources.effects.recent(),
-        rules: resources.rules.list(None),
+        rules: resources.rules.list(None).rules,
         ..facts
     })
 }
 
 pub(crate) async fn facts(call: Call<'_>, request: FactsRequest) -> Result<FactsResponse, Status> {
     let facts = own_facts(call.resources(), request).await?;
-    Ok(FactsResponse { rules: rules::visible_rules(call).await?, ..facts })
+    Ok(FactsResponse { rules: rules::visible_rules(call).await?.rules, ..facts })
 }
 
 pub(crate) async fn collect(

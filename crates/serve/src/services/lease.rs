@@ -177,8 +177,11 @@ pub(crate) async fn grant(
     if grant.id == 0 {
         grant.id = server.new_lease_id();
     }
-    let _in_progress =
-        call.resources().rules.check_lease(call.caller().connection.sender(&identity), grant.id)?;
+    let _in_progress = call
+        .resources()
+        .rules
+        .check_lease(call.caller().connection.sender(&identity), grant.id)
+        .inspect_err(|error| call.resources().effects.count_call(Method::LeaseGrant, error))?;
     let mut write = call
         .resources()
         .writes

@@ -105,7 +105,7 @@ impl Read for ReadOnlyTxn {
         done: impl FnOnce(Result<Self::Response, Status>) + Send + 'static,
     ) {
         // `share` is the memory that `prepare` has reserved for the response.
-        let PreparedCall { identity, share, is_deferred } = match prepared {
+        let PreparedCall { identity, share, is_deferred, .. } = match prepared {
             Ok(prepared) => prepared,
             Err(error) => {
                 Failure { server: &resources.server, caller, method: Method::Txn, error: &error }

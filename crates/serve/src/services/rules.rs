@@ -5,20 +5,18 @@ use crate::call::resources::Resources;
 use crate::services::peers::ask_all;
 use crate::status::status;
 use api::quoratepb::{
-    ConfirmRequest, ConfirmResponse, HoldRequest, HoldResponse, RuleUse, RulesRequest,
-    RulesResponse,
+    ConfirmRequest, ConfirmResponse, HoldRequest, HoldResponse, RulesRequest, RulesResponse,
 };
 use grpc::{Code, Status};
 use usage::rule::Rule;
 
-pub(super) async fn visible_rules(call: Call<'_>) -> Result<Vec<RuleUse>, Status> {
+pub(super) async fn visible_rules(call: Call<'_>) -> Result<RulesResponse, Status> {
     let identity = call.caller().authenticated_user(call.server()).await?;
     Ok(call.resources().rules.list(Some((&identity, call.caller().connection.sender(&identity)))))
 }
 
 pub(crate) async fn list(call: Call<'_>, _: RulesRequest) -> Result<RulesResponse, Status> {
-    let header = Some(call.server().headers().at(call.server().revision()));
-    Ok(RulesResponse { header, rules: visible_rules(call).await? })
+    visible_rules(call).await
 }
 
 pub(crate) async fn hold(call: Call<'_>, request: HoldRequest) -> Result<HoldResponse, Status> {

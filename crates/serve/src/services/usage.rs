@@ -1,5 +1,5 @@
 //! The service Usage: which clients, prefixes and users cause the load of this member, and which keys need the space in
-//! its store. With authentication, only users with the role `root` may call it (`Admin` in `methods.rs`).
+//! its store. With authentication, only root may call it. Other users may only measure the keys that they can read.
 
 use crate::blocking::block_in_place;
 use crate::call::gate::Call;
@@ -84,6 +84,9 @@ pub(crate) async fn storage(
     request: StorageRequest,
 ) -> Result<StorageResponse, Status> {
     let depth = usize::try_from(request.depth).map_err(|_| invalid("depth: choose at least 1"))?;
+    let identity = call.caller().authenticated_user(call.server()).await?;
+    let keys = client::Get::new(request.prefix.clone()).prefix().into_request();
+    call.server().auth().check_read(identity.info(), &keys.key, &keys.range_end)?;
     let query =
         SizeQuery { prefix: request.prefix, depth: depth.max(1), rows: rows_max(request.limit)? };
     let resources = call.resources();

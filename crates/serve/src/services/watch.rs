@@ -213,7 +213,9 @@ impl Watch {
         if !has_memory {
             self.effects.record(MEMORY_BUDGET, sender, Action::Rejected);
         }
-        if !has_memory || (self.rules.may_exist() && self.rules.check_watcher(sender).is_err()) {
+        if !has_memory
+            || (self.rules.may_limit_clients() && self.rules.check_watcher(sender).is_err())
+        {
             return Err(api::Error::TooManyRequests.into());
         }
         Ok(Some(WatchedRange { identity, key, range_end: options.range_end.clone() }))

@@ -88,10 +88,13 @@ impl Resources {
         &self,
         request: &impl Write,
         caller: &Caller,
-        prepared: PreparedCall,
+        mut prepared: PreparedCall,
     ) -> Result<Admission, Status> {
         let identity = &prepared.identity;
-        match self.rules.check_write(request, identity, caller.connection.sender(identity))? {
+        let (reservation, delay) =
+            self.rules.check_write(request, identity, caller.connection.sender(identity))?;
+        prepared.reservation = reservation;
+        match delay {
             Duration::ZERO => self.check_space(request, caller, prepared),
             delay => Ok(Admission::Delayed(prepared, delay)),
         }
@@ -177,11 +180,12 @@ impl Resources {
         cancellation: Option<Cancellation>,
         done: impl FnOnce(Result<Delivered<W::Response>, Status>) + Send + 'static,
     ) {
-        let (PreparedCall { identity, share, is_deferred }, open) = match admitted {
+        let (PreparedCall { identity, share, is_deferred, reservation }, open) = match admitted {
             Ok(admitted) => admitted,
             Err(error) => {
                 let failure =
                     Failure { server: &self.server, caller, method: W::METHOD, error: &error };
+                self.effects.count_call(W::METHOD, &error);
                 failure.log(request.as_request());
                 failure.audit(request.as_request());
                 return done(Err(error));
@@ -190,6 +194,7 @@ impl Resources {
         record.proposed(self, &request, &identity, share.as_ref());
         let headers = self.headers.clone();
         let complete = move |Outcome { answer, took, data, stages }| {
+            drop(reservation);
             open.close(answer.is_ok().then_some(took));
             let reply = answer.map_err(status);
             let result = reply.and_then(|reply| W::response(reply).ok_or_else(wrong_reply_type));

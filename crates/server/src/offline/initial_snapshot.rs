@@ -3,6 +3,7 @@
 
 use super::ProgressCallback;
 use super::directory::write_database;
+use super::one_prefix::OnePrefix;
 use super::restore::{FIRST_TERM, KEY_BUCKET, hash_of};
 use super::unfinished::Unfinished;
 use crate::data_dir::install::open_database;
@@ -18,13 +19,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use vfs::{Fs as _, OpenMode, OsFs};
 
-/// Writes the state of a backup, whose store is in `store_dir`, to the new file `path`.
+/// Writes the state of a backup, whose store is in `store_dir`, to the new file `path`. With a `prefix`, the file
+/// has only those keys and their leases.
 ///
 /// # Errors
 /// Those of the disk.
 pub fn write_initial_snapshot(
     replayed: backup::Replayed,
     store_dir: &Path,
+    prefix: Option<&[u8]>,
     path: &Path,
     report_progress: &mut ProgressCallback<'_>,
 ) -> Result<(), Fatal> {
@@ -43,13 +46,17 @@ pub fn write_initial_snapshot(
         quota_bytes: None,
     };
     let store = apply::StateMachine::restore(opened, settings).map_err(Fatal::lost(store_dir))?;
-    write_database(
-        &OsFs,
-        path,
-        &mut store.machine.image(),
-        store.reader.usage().in_use_bytes(),
-        report_progress,
-    )?;
+    let (mut image, bytes) = (store.machine.image(), store.reader.usage().in_use_bytes());
+    match prefix {
+        Some(prefix) => write_database(
+            &OsFs,
+            path,
+            &mut OnePrefix::new(image, &store.machine, prefix),
+            bytes,
+            report_progress,
+        )?,
+        None => write_database(&OsFs, path, &mut image, bytes, report_progress)?,
+    }
     let mut append_hash = || {
         let file = OsFs.open(path, OpenMode::Create)?;
         let end = file.len()?;
@@ -66,6 +73,7 @@ pub fn write_initial_snapshot(
 /// Those of `replay` and of the disk.
 pub fn create_snapshot_file(
     path: &Path,
+    prefix: Option<&[u8]>,
     replay: impl FnOnce(&Path) -> Result<backup::Replayed, String>,
     report_progress: &mut ProgressCallback<'_>,
 ) -> Result<(), Fatal> {
@@ -82,7 +90,9 @@ pub fn create_snapshot_file(
     let (store, file) = (partial.join("store"), partial.join("db"));
     let written = replay(&store)
         .map_err(|reason| Fatal::Setting { field: "from", reason })
-        .and_then(|replayed| write_initial_snapshot(replayed, &store, &file, report_progress))
+        .and_then(|replayed| {
+            write_initial_snapshot(replayed, &store, prefix, &file, report_progress)
+        })
         // A signal must not end the process between the steps of the installation.
         .and_then(|()| Unfinished::new(Vec::new()).finish(|| install_privately(&file, path)));
     let removed = remove_dir(&OsFs, &partial);

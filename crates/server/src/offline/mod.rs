@@ -10,6 +10,7 @@ mod entries;
 mod export;
 mod file_kind;
 mod initial_snapshot;
+mod one_prefix;
 mod restore;
 mod salvage;
 mod stopped;

@@ -41,6 +41,12 @@ impl Server {
         Err(api::Error::NoSpace.into())
     }
 
+    /// Returns the size of the store's files. This is much cheaper than [`Server::status`].
+    #[must_use]
+    pub fn file_bytes(&self) -> u64 {
+        self.shared.file_bytes()
+    }
+
     /// Returns true while puts should wait, because compacted history that is not freed yet fills the quota.
     #[must_use]
     pub fn is_making_room(&self) -> bool {

@@ -5,7 +5,7 @@
 //! - No step drops the generation that signs, and only `abandon` drops the newest one.
 
 use super::failed;
-use crate::new_files;
+use cli::new_files;
 use cli::{Call, Command, Exit, Flag, path};
 use net::ClusterKey;
 

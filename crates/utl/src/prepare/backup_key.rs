@@ -1,7 +1,7 @@
 //! [`BackupKey`]: the key of `--backup-key-file`, with which `prepare` encrypts the backup of a new cluster.
 
 use super::folder::{Folder, read_text};
-use crate::new_files;
+use cli::new_files;
 use cli::{Call, Exit};
 use ctl::backups::{PUBLIC_KEY_LINE, new_key_file, reject_flags};
 use doctor::folder::PUBLIC_KEY_SETTING;

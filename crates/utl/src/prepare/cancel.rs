@@ -5,7 +5,7 @@ use super::folder::{Folder, read_settings};
 use super::next_steps;
 use super::plan::{OnEdit, Plan};
 use super::running::{check_is_down, observe};
-use crate::new_files;
+use cli::new_files;
 use cli::{Call, Exit};
 use ctl::backups::{Selection, reject_flags};
 use doctor::folder::{CLUSTER_FILE, Journal, PUBLIC_KEY_SETTING, State};

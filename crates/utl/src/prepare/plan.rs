@@ -8,7 +8,7 @@ use super::cluster_file::DIFFERENCE;
 use super::folder::{Folder, TOKEN_FILE, read_text};
 use super::host::Host;
 use crate::cluster_key::{client_files, end_of_validity};
-use crate::new_files;
+use cli::new_files;
 use cli::{Call, Exit};
 use doctor::folder::{
     CLUSTER_FILE, CONFIG_FILE, INCOMPLETE, Journal, KEY_FILE, PASSWORD_FILE, PUBLIC_KEY_SETTING,

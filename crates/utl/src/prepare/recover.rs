@@ -83,6 +83,7 @@ pub(super) async fn recover(call: &mut Call) -> Result<(), Exit> {
     server::offline::write_initial_snapshot(
         replayed,
         &temporary.path().join(TEMPORARY_STORE),
+        None,
         &unfinished,
         &mut progress_logger(call),
     )

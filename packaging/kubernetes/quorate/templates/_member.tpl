@@ -10,6 +10,12 @@
 {{- $peerUrl := printf "%s://%s:2380" $peerScheme $host -}}
 metadata:
   labels: {{- include "quorate.memberSelector" . | nindent 4 }}
+    {{- $selector := include "quorate.memberSelector" . | fromYaml }}
+    {{- range $label, $value := .Values.podLabels }}
+    {{- if not (hasKey $selector $label) }}
+    {{ quote $label }}: {{ quote $value }}
+    {{- end }}
+    {{- end }}
   {{- with .Values.podAnnotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}

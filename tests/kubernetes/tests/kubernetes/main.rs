@@ -244,6 +244,16 @@ fn alerts_select_the_members_of_the_release() {
     assert!(rules.matches(&own).count() > 20 && !rules.contains("job=~"), "{rules}");
 }
 
+#[test]
+fn the_labels_of_a_parent_chart_do_not_replace_the_selector() {
+    let Some(tools) = tools() else { return };
+    let values =
+        ["enabled=true", "podLabels.team=shop", r"podLabels.app\.kubernetes\.io/name=other"];
+    let objects = objects(&tools, &render(&tools, &values, &[]));
+    let labels = &object(&objects, "StatefulSet", NAME)["spec"]["template"]["metadata"]["labels"];
+    assert_eq!([&labels["team"], &labels["app.kubernetes.io/name"]], ["shop", "quorate"]);
+}
+
 fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().filter(|line| !line.is_empty())
 }

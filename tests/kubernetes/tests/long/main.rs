@@ -6,3 +6,4 @@ mod cut_off_member;
 mod full_store;
 mod helm;
 mod revisions;
+mod tenants;

@@ -56,6 +56,7 @@ mod salvage;
 mod service;
 mod settings;
 mod stopping;
+mod tenants;
 mod terminal;
 mod times;
 mod tls;

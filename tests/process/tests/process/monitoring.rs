@@ -103,6 +103,8 @@ async fn alerts_and_dashboard_use_existing_metrics() {
         bytes.windows(DIVERGENCE_METRIC.len()).any(|part| part == DIVERGENCE_METRIC.as_bytes());
     assert!(is_exported, "the program does not contain {DIVERGENCE_METRIC}");
 
+    // `tenants.rs` finds these at a metrics port.
+    assert!(expected.remove("quorate_limit_used") && expected.remove("quorate_limit_max"));
     let options = Options::without_sync().flag("--metrics=extensive");
     let mut cluster = Cluster::start(&[program.clone(), program.clone(), program], &options);
     // Metrics about written prefixes appear after the first write.

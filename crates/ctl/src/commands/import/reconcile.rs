@@ -18,6 +18,9 @@ use api::mvccpb::KeyValue;
 use client::{Compare, Delete, Error, EtcdError, Get, Put};
 use std::io::BufRead;
 
+/// The usual size of a record in the store, beyond its key and its value.
+const RECORD_BYTES: i64 = 20;
+
 pub(super) struct Options {
     prefix: String,
     destination: String,
@@ -109,7 +112,14 @@ pub(super) async fn run(
         start: None,
     };
     work.check(&input).await?;
-    let result = work.reconcile(&input).await;
+    let result = match work.forecast(&input).await? {
+        Ok(()) => work.reconcile(&input).await,
+        Err(text) if work.options.preview.is_some() => work
+            .reconcile(&input)
+            .await
+            .and(Err(Exit::error(format!("the import would fail, because {text}")))),
+        Err(text) => return Err(Exit::error(format!("nothing was changed, because {text}"))),
+    };
     let left_out = work.import.left_out();
     let Reconciler {
         import: Import { count, progress, .. },
@@ -145,6 +155,21 @@ pub(super) async fn run(
             "{summary}, but some keys were left out: look at them, and repeat the command"
         ))),
     }
+}
+
+/// Splits the input into parts that fit into a request.
+fn batches(input: &Checked) -> impl Iterator<Item = &[Item]> {
+    let mut bytes = 0;
+    let groups = input.items.chunk_by(move |item, next| {
+        bytes += 2 * item.key.len() + item.value_bytes as usize;
+        let fits = bytes + next.value_bytes as usize <= BYTES_MAX;
+        if !fits {
+            // The next item starts a new request.
+            bytes = 0;
+        }
+        fits
+    });
+    groups.flat_map(|group| group.chunks(KEYS_MAX))
 }
 
 impl Reconciler<'_> {
@@ -185,6 +210,37 @@ impl Reconciler<'_> {
         }
     }
 
+    /// Returns the limit or the quota that would stop the import halfway.
+    async fn forecast(&self, input: &Checked) -> Result<Result<(), String>, Exit> {
+        let record_bytes = |key: &[u8], value_bytes: usize| {
+            ((key.len() + value_bytes) as u64).cast_signed() + RECORD_BYTES
+        };
+        let mut exact = crate::commands::limit::forecast(&self.import.client).await?;
+        // The present keys need not be read if the input would fit beside them.
+        let mut highest = exact.clone();
+        for item in &input.items {
+            let key = self.key(item);
+            highest.add(&key, None, Some(record_bytes(&key, item.value_bytes as usize)));
+        }
+        if highest.check().is_ok() {
+            return Ok(Ok(()));
+        }
+        for items in batches(input) {
+            for (item, present) in items.iter().zip(self.read(items).await?) {
+                let (key, (_, value)) = (self.key(item), input.lease_and_value(item)?);
+                let present = present.map(|kv| kv.value);
+                if !self.options.skips_equal || present.as_deref() != Some(&value) {
+                    exact.add(
+                        &key,
+                        present.map(|old| record_bytes(&key, old.len())),
+                        Some(record_bytes(&key, value.len())),
+                    );
+                }
+            }
+        }
+        Ok(exact.check())
+    }
+
     /// Sets the keys of the input in requests of limited size, and then deletes the others if the import prunes.
     async fn reconcile(&mut self, input: &Checked) -> Result<(), Exit> {
         let client = self.import.client.clone();
@@ -198,17 +254,7 @@ impl Reconciler<'_> {
                 .header
                 .map(|header| header.revision);
         }
-        let mut bytes = 0;
-        let groups = input.items.chunk_by(|item, next| {
-            bytes += 2 * item.key.len() + item.value_bytes as usize;
-            let fits = bytes + next.value_bytes as usize <= BYTES_MAX;
-            if !fits {
-                // The next item starts a new request.
-                bytes = 0;
-            }
-            fits
-        });
-        for items in groups.flat_map(|group| group.chunks(KEYS_MAX)) {
+        for items in batches(input) {
             self.set(input, items).await?;
         }
         let Some(start) = self.start else { return Ok(()) };

@@ -108,7 +108,13 @@ impl<'a> Destination<'a> {
         if marker.is_finished {
             // Only the freeze proves that the source has had no later write.
             let frozen = Frozen { client: source, key: Freeze::Move.key(&destination.keys.prefix) };
-            if !frozen.reason().await.ok().flatten().is_some_and(|reason| reason.ends_with(&marker.name())) {
+            if !frozen
+                .reason()
+                .await
+                .ok()
+                .flatten()
+                .is_some_and(|reason| reason.ends_with(&marker.name()))
+            {
                 return Err(Failure::refusal(format!(
                     "nothing was copied, because this move was finished earlier. The destination lacks all later writes of the \
                      source. To move again, delete the prefix at the destination, and run `quoratectl del {}` there",
@@ -138,7 +144,9 @@ impl<'a> Destination<'a> {
         }
         if self.keys.count(source, 0).await.map_err(Failure::at_source)? == 0 {
             let prefix = key_text(&self.keys.prefix);
-            return Err(Failure::refusal(format!("the source has no key with the prefix {prefix}: check it, and --endpoints")));
+            return Err(Failure::refusal(format!(
+                "the source has no key with the prefix {prefix}: check it, and --endpoints"
+            )));
         }
         marker.raised_to = self.raise(marker.revision).await?;
         let mut id = [0; 8];

@@ -3,7 +3,7 @@
 use super::copier::Copier;
 use super::destination::Marker;
 use super::leases::{Found, ROUND};
-use super::{Failure, Result};
+use super::{Failure, Result, tenants};
 use crate::command::Call;
 use crate::commands::freeze::{self, Frozen};
 use crate::exit::Exit;
@@ -46,7 +46,8 @@ pub(super) async fn finish(
 ) -> std::result::Result<(), Exit> {
     let (stop, source) = (Stop::new()?, copier.source);
     let keys = copier.destination.keys.clone();
-    let (name, endpoints) = (copier.destination.marker.name(), copier.destination.client.endpoints());
+    let (name, endpoints) =
+        (copier.destination.marker.name(), copier.destination.client.endpoints());
     let frozen = Frozen { client: source, key: Freeze::Move.key(&keys.prefix) };
     if can_freeze
         && let Some(reason) = frozen.reason().await?.filter(|reason| !reason.ends_with(&name))
@@ -58,11 +59,13 @@ pub(super) async fn finish(
     let reason = format!("it moves to {} {name}", endpoints.join(","));
     let prepare = async {
         check_leases(call, copier).await?;
-        if can_freeze {
-            drain_frozen(copier, &frozen, &reason).await
+        let count = if can_freeze {
+            drain_frozen(copier, &frozen, &reason).await?
         } else {
-            drain_stopped(copier).await
-        }
+            drain_stopped(copier).await?
+        };
+        // The limits come last, so that they cannot reject the copy.
+        tenants::copy_limits(copier, can_freeze).await.map(|()| count)
     };
     let prepared = tokio::select! {
         prepared = prepare => prepared.map_err(Exit::from),
@@ -86,9 +89,10 @@ pub(super) async fn finish(
         "still accepts writes, which would be lost"
     };
     call.io.print(format!(
-        "Moved {count} keys with the prefix {}. The source keeps them, and {state}.\nPoint their clients to {}.\n",
+        "Moved {count} keys with the prefix {}. The source keeps them, and {state}.\nPoint their clients to {}.\n{}",
         key_text(&keys.prefix),
-        endpoints.join(",")
+        endpoints.join(","),
+        tenants::next_steps(source, &keys.prefix).await
     ))
 }
 

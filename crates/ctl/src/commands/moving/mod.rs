@@ -12,6 +12,7 @@ mod copier;
 mod destination;
 mod finish;
 mod leases;
+mod tenants;
 
 use super::transfer;
 use crate::command::Call;
@@ -52,9 +53,9 @@ impl Failure {
 
     fn at_destination(error: Error) -> Self {
         match Self::at("destination", error) {
-            Self::Final(exit) if is_denial(&exit) => {
-                Self::Final(exit.map_text(|text| format!("{text}: a move needs root, with --dest-user or --dest-cert")))
-            }
+            Self::Final(exit) if is_denial(&exit) => Self::Final(exit.map_text(|text| {
+                format!("{text}: a move needs root, with --dest-user or --dest-cert")
+            })),
             other => other,
         }
     }
@@ -72,7 +73,9 @@ impl Failure {
 }
 
 fn is_denial(exit: &Exit) -> bool {
-    [EtcdError::PermissionDenied, EtcdError::UserEmpty].iter().any(|error| exit.text.ends_with(error.text()))
+    [EtcdError::PermissionDenied, EtcdError::UserEmpty]
+        .iter()
+        .any(|error| exit.text.ends_with(error.text()))
 }
 
 impl From<Failure> for Exit {
@@ -204,7 +207,9 @@ async fn unfreeze(call: &mut Call, keys: &Keys) -> std::result::Result<(), Exit>
         let others = source.get(&folder[..]).prefix().keys_only().limit(10).await?.kvs;
         let others = Vec::from_iter(others.iter().map(|kv| key_text(&kv.key[folder.len()..])));
         let others = if others.is_empty() { "none".to_owned() } else { others.join(" ") };
-        return Err(Exit::error(format!("no move has frozen exactly the prefix {prefix}; frozen prefixes: {others}")));
+        return Err(Exit::error(format!(
+            "no move has frozen exactly the prefix {prefix}; frozen prefixes: {others}"
+        )));
     }
     call.io.print(format!(
         "{prefix} accepts writes again. They do not reach the destination of a finished move.\n"

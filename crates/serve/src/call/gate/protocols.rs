@@ -212,7 +212,7 @@ async fn records(protocol: Protocol) -> Vec<String> {
         }
     }
     let Subject { member, metrics, log, .. } = subject;
-    let page = metrics.page(&member.server, &HeaderMap::new()).await;
+    let page = metrics.page(&member.server, &HeaderMap::new(), true).await;
     let page = page.into_body().collect().await.expect("a whole page").to_bytes();
     let is_compared = |line: &&str| METRICS.iter().any(|name| line.starts_with(name));
     records.extend(String::from_utf8_lossy(&page).lines().filter(is_compared).map(str::to_owned));

@@ -7,6 +7,7 @@ use crate::body::{Body, Response, in_parts, whole};
 use crate::call::budget::{SMALL_RESPONSE_BYTES, keep_share_until_sent};
 use crate::grpc::handler::{Replies, Reply};
 use crate::grpc::large_message::LargeMessage;
+use crate::overload::rule_error;
 use api::schema::Method;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
@@ -57,7 +58,12 @@ fn http_status(code: Code) -> StatusCode {
 pub(super) fn error_response(status: &Status) -> Response {
     let code = json_code(status);
     let text = serde_json::Value::from(&*status.message);
-    let body = format!("{{\"code\":{},\"message\":{text},\"error\":{text}}}", i32::from(code));
+    let details = rule_error::limit_of(status).map_or_else(String::new, |limit| {
+        let failure = serde_json::json!({"@type": rule_error::TYPE_URL, "violations": [{"description": limit}]});
+        format!(",\"details\":[{failure}]")
+    });
+    let body =
+        format!("{{\"code\":{},\"message\":{text},\"error\":{text}{details}}}", i32::from(code));
     let mut response = json(http_status(code), whole(body));
     if code == Code::Unauthenticated
         && let Ok(text) = HeaderValue::from_str(&status.message)

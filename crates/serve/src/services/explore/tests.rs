@@ -117,7 +117,9 @@ async fn an_undo_restores_all_keys_in_several_transactions() {
         let different =
             before.keys().chain(state.keys()).filter(|key| before.get(*key) != state.get(*key));
         let different: BTreeSet<_> = different.collect();
-        assert!(undone.changes.iter().map(|change| &change.key).eq(different));
+        assert_eq!(undone.changes.len(), different.len());
+        assert_eq!(BTreeSet::from_iter(undone.changes.iter().map(|change| &change.key)), different);
+        assert!(undone.changes.is_sorted_by_key(|change| change.create_revision));
         let header = undone.header.expect("the response has a header");
         assert_eq!(header.revision, test.member.server.revision());
     }
@@ -193,7 +195,7 @@ async fn the_undo_of_a_range_changes_locks_only_on_request() {
     for dry_run in [true, false] {
         let undone = test.undo(UndoRequest { dry_run, ..undo_all(revision) }).await;
         let locks = undone.expect("locks are no error").locks;
-        assert_eq!(locks, Some(skipped(&["leader", "lock/a", "lock/b"])));
+        assert_eq!(locks, Some(skipped(&["lock/b", "lock/a", "leader"])));
         assert_eq!(test.all().await, held);
     }
     let undone = test.undo(UndoRequest { include_locks: true, ..undo_all(revision) }).await;

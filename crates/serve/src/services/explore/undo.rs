@@ -25,6 +25,10 @@ use grpc::{Code, Status};
 use mvcc::{KeyRange, Read as _, Restoration, RestoredKey, View};
 use prost::Message as _;
 use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use usage::Forecast;
 
 /// Estimated bytes of memory that an undo needs for the file positions of all old values, and for the values that
 /// are being written. The estimate assumes a million changed keys, but an undo may have more. An undo reserves
@@ -40,6 +44,10 @@ const ENTRY_BYTES: u64 = 128;
 /// Maximum number of attempts to write a transaction in which a lease has just expired, or a key to overwrite has just
 /// been created or deleted.
 const ATTEMPTS_MAX: usize = 8;
+
+/// The time for which a transaction is repeated while a write rate or overload rejects it, and the pause in between.
+const REJECTION_WAIT: Duration = Duration::from_secs(60);
+const REJECTION_PAUSE: Duration = Duration::from_secs(1);
 
 /// Maximum number of keys that the response names for each reason to leave keys out.
 const SKIPPED_KEYS_MAX: usize = 100;
@@ -184,7 +192,8 @@ impl Undo<'_> {
             // A `Restoration` produces the necessary changes in parts, one part for each transaction.
             view.restoration(&key, &range_end, revision).map_err(|error| read_status(&error))
         });
-        let mut restoration = restoration.await??;
+        let restoration = restoration.await??;
+        let mut restoration = self.check_space(restoration).await?;
         if !self.dry_run && self.call.server().is_auth_enabled() {
             restoration = self.check_leases(restoration).await?;
         }
@@ -199,6 +208,25 @@ impl Undo<'_> {
             self.process(keys.into_iter().map(Change::new).collect::<Result<_, _>>()?).await?;
         }
         Ok(())
+    }
+
+    /// Fails if a limit or the quota would stop the undo halfway. A dry run reports that in its response.
+    async fn check_space(&mut self, restoration: Restoration) -> Result<Restoration, Status> {
+        let rules = Arc::clone(&self.reader.resources.rules);
+        let checked = self.reader.in_turn(move || {
+            let mut forecast = Forecast::new(rules.list(None));
+            restoration.visit_sizes(|key, present, old| forecast.add(key, present, old));
+            (restoration, forecast.check())
+        });
+        match checked.await? {
+            (_, Err(text)) if !self.dry_run => {
+                Err(Status::new(Code::Aborted, Forecast::refused_undo(&text)))
+            }
+            (restoration, result) => {
+                self.response.obstacle = result.err().unwrap_or_default();
+                Ok(restoration)
+            }
+        }
     }
 
     async fn run_with(&mut self, changes: Vec<Change>) -> Result<(), Status> {
@@ -244,6 +272,7 @@ impl Undo<'_> {
     /// of the transaction, or `None` if no changes remain.
     async fn write(&mut self, changes: &mut Vec<Change>) -> Result<Option<i64>, Status> {
         let (mut policy, mut conflicts, mut attempts) = (self.policy, 0, 1);
+        let started = Instant::now();
         loop {
             self.remove_skipped(changes, policy).await?;
             let leases = self.resolve_leases(changes).await?;
@@ -271,6 +300,12 @@ impl Undo<'_> {
                     if status == api::Error::LeaseNotFound.into() && attempts < ATTEMPTS_MAX =>
                 {
                     attempts += 1;
+                }
+                Err(status)
+                    if status.message == api::Error::TooManyRequests.text()
+                        && started.elapsed() < REJECTION_WAIT =>
+                {
+                    tokio::time::sleep(REJECTION_PAUSE).await;
                 }
                 // This transaction has a single key, because `next_part` limits the size of parts with several keys.
                 // The client's put of the value was not too large, but this request also contains a comparison.
@@ -517,74 +552,4 @@ fn conflict(text: String) -> Status {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::call::caller::Caller;
-    use crate::testing::Member;
-
-    #[tokio::test]
-    async fn an_undo_does_not_overwrite_a_concurrent_change() {
-        let (member, caller) = (Member::start().await, Caller::default());
-        member.put("a", 1).await;
-        member.put("b", 1).await;
-        let call = member.call(&caller, Method::ExploreUndo).await;
-        let reader = Reader::new(call, false).await.expect("there is no authentication");
-        // Pretend that earlier transactions have restored 8 keys.
-        let response = UndoResponse { puts: 7, deletes: 1, ..UndoResponse::default() };
-        let policy = Policy { busy_after: 3, busy_keys: BusyKeys::Fail, skips_locks: true };
-        let mut undo = Undo {
-            call,
-            reader,
-            dry_run: false,
-            is_range: true,
-            policy,
-            response,
-            changes_bytes: 0,
-        };
-        let delete = |key: &'static str, present_revision| Change {
-            key: key.into(),
-            present_revision,
-            create_revision: 0,
-            old: None,
-        };
-        // `a` has revision 2 and `b` has revision 3, so both transactions expect a wrong revision for `b`.
-        for changes in [[delete("a", 2), delete("b", 2)], [delete("a", 2), delete("b", 0)]] {
-            let status = undo.write(&mut changes.into()).await;
-            let status = status.expect_err("another client has changed b");
-            assert_eq!(status.code, Code::Aborted);
-            let text = "8 keys were restored before an error: another client has changed \"b\" at the same time: \
-                        repeat the request";
-            assert_eq!(undo.with_restored_count(status).message, text);
-            assert_eq!(member.server.revision(), 3);
-        }
-        let mut too_many = (0..1000).map(|_| delete("a", 2)).collect();
-        assert_eq!(undo.write(&mut too_many).await, Err(api::Error::TooManyOps.into()));
-        let mut changes = vec![delete("a", 2), delete("b", 3)];
-        assert_eq!(undo.write(&mut changes).await, Ok(Some(4)));
-        // Lease 9 does not exist, so the deleted lock is not restored, and no transaction is written.
-        let old = KeyValue { key: "lock".into(), lease: 9, ..KeyValue::default() };
-        let lock = Change { old: Some(old), ..delete("lock", 0) };
-        assert_eq!(undo.write(&mut vec![lock]).await, Ok(None));
-        member.server.stop().await;
-    }
-
-    #[test]
-    fn a_damaged_record_is_not_restored() {
-        let key = RestoredKey { key: "a".into(), present_revision: 2, record: Some("?".into()) };
-        let error = Status::new(Code::DataLoss, "the old record of \"a\" is damaged");
-        assert_eq!(Change::new(key).err(), Some(error));
-    }
-
-    #[tokio::test]
-    async fn an_undo_reserves_memory() {
-        let (member, caller) = (Member::start().await, Caller::default());
-        member.put("a", 1).await;
-        let budget = member.resources().budget();
-        let (free, key) = (budget.free(), "a".into());
-        let request = UndoRequest { key, revision: 1, dry_run: true, ..<_>::default() };
-        let call = member.call(&caller, Method::ExploreUndo).await;
-        let _response = undo(call, request).await.expect("the dry run succeeds");
-        assert_eq!(free - budget.free(), 2 * UNDO_BYTES, "records and their encoding");
-        member.server.stop().await;
-    }
-}
+mod tests;

@@ -37,6 +37,7 @@ async fn a_full_prefix_stops_only_its_own_writes_and_members_of_etcd_keep_equal_
         rejections.add(move || {
             let noisy = noisy.clone();
             async move {
+                // Above 80 % of the quota, the history of this key counts.
                 is_refused(&noisy.put("/noise/a", vec![0; 256 << 10]).await, EtcdError::NoSpace)
             }
         });

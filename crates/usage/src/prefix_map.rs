@@ -1,16 +1,15 @@
 //! [`PrefixMap`]: finds the prefixes of a key among many, with one binary search.
 
 use bytes::Bytes;
-use mvcc::KeyRange;
 
 /// Values by prefix. Prefixes can be nested, and can repeat.
-#[derive(Debug)]
-pub(super) struct PrefixMap<T> {
+#[derive(Debug, Clone)]
+pub struct PrefixMap<T> {
     /// Sorted by prefix.
     entries: Vec<Entry<T>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Entry<T> {
     prefix: Bytes,
     /// The position of the last earlier entry with which this prefix starts.
@@ -38,7 +37,9 @@ impl<T> FromIterator<(Bytes, T)> for PrefixMap<T> {
 }
 
 impl<T> PrefixMap<T> {
-    pub(super) fn is_empty(&self) -> bool {
+    /// Returns true if there are no values.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
@@ -49,17 +50,21 @@ impl<T> PrefixMap<T> {
             .skip_while(move |position| !key.starts_with(&self.entries[*position].prefix))
     }
 
+    /// Returns the values of a key's prefixes, the longest first.
+    pub fn of_key(&self, key: &[u8]) -> impl Iterator<Item = &T> {
+        self.positions_of(key).map(|position| &self.entries[position].value)
+    }
+
     /// Returns the values of the prefixes that have a key in a range, which has the form of a request.
-    pub(super) fn overlapping<'a>(
+    pub fn overlapping<'a>(
         &'a self,
         key: &'a [u8],
         range_end: &'a [u8],
     ) -> impl Iterator<Item = &'a T> {
-        let range = KeyRange::new(key, range_end);
         let later = &self.entries[self.entries.partition_point(|entry| entry.prefix[..] <= *key)..];
-        let inside = later.iter().take_while(move |entry| range.contains(&entry.prefix));
-        let around = self.positions_of(key).map(|position| &self.entries[position]);
-        around.chain(inside).map(|entry| &entry.value)
+        let inside =
+            later.iter().take_while(move |entry| range_end == [0] || entry.prefix[..] < *range_end);
+        self.of_key(key).chain(inside.map(|entry| &entry.value))
     }
 }
 
@@ -78,9 +83,9 @@ mod tests {
             let prefixes = [(); 8].map(|()| word(3));
             let map = PrefixMap::from_iter(prefixes.iter().map(|prefix| (prefix.clone(), prefix)));
             let (key, end) = (word(4), word(4));
-            let range = KeyRange::new(&key, if end > key { &end } else { b"" });
+            let range = key.clone()..end.clone();
             let mut expected = Vec::from_iter(
-                prefixes.iter().filter(|prefix| key.starts_with(prefix) || range.contains(prefix)),
+                prefixes.iter().filter(|prefix| key.starts_with(prefix) || range.contains(*prefix)),
             );
             let mut found = Vec::from_iter(map.overlapping(&key, &end).copied());
             expected.sort();

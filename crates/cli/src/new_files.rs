@@ -1,6 +1,6 @@
 //! Writes a set of files that only their owner can read, and overwrites none.
 
-use cli::Exit;
+use crate::Exit;
 use std::fs::{self, DirBuilder};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -8,7 +8,10 @@ use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
 /// Writes nothing if one of the files exists with another content.
-pub(crate) fn create(files: &[(PathBuf, String)]) -> Result<(), Exit> {
+///
+/// # Errors
+/// The name of the file, with the reason.
+pub fn create(files: &[(PathBuf, String)]) -> Result<(), Exit> {
     let mut missing = Vec::new();
     for (path, content) in files {
         match fs::read(path) {
@@ -28,7 +31,10 @@ pub(crate) fn create(files: &[(PathBuf, String)]) -> Result<(), Exit> {
 }
 
 /// Replaces a file in one step, and keeps its owner and its permissions.
-pub(crate) fn replace(path: &Path, content: &str) -> Result<(), Exit> {
+///
+/// # Errors
+/// The name of the file, with the reason.
+pub fn replace(path: &Path, content: &str) -> Result<(), Exit> {
     let path = &path.canonicalize().map_err(|error| failed(path, &error))?;
     write(path, content, |file| {
         let old = fs::metadata(path)?;

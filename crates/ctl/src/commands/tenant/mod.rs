@@ -1,0 +1,226 @@
+//! `tenant`: manages a prefix together with its role, its user and its limits (`docs/tenants.md`).
+//!
+//! Invariant: the description of a tenant is written first and deleted last, so each command can be repeated.
+
+mod credentials;
+mod list;
+mod record;
+mod remove;
+
+pub(crate) use list::list;
+pub(super) use record::Tenant;
+pub(crate) use remove::remove;
+
+use super::freeze::{self, Frozen};
+use super::{limit, one_argument, utf8_name};
+use crate::key_text::message_text;
+use crate::{Call, Exit};
+use api::authpb::permission::Type;
+use client::{Client, Error, EtcdError};
+use credentials::{Issuer, new_user_name};
+use std::collections::BTreeMap;
+use usage::reserved;
+use usage::rule::{Rule, Target};
+
+/// The name of a user must fit into the 64 characters of a certificate's common name.
+const NAME_BYTES_MAX: usize = 47;
+
+const DEFAULT_LIMITS: &str = "bytes=1GB keys=1000000 write-rate=10MB";
+
+fn name(call: &Call) -> Result<String, Exit> {
+    let name = utf8_name(one_argument(call, "name one tenant")?)?;
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    if !name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        || !name.bytes().all(is_allowed)
+        || name.len() > NAME_BYTES_MAX
+    {
+        return Err(Exit::bad_args(format!(
+            "the name of a tenant starts with a letter or a digit, can also have . _ and -, and has at most {NAME_BYTES_MAX} characters"
+        )));
+    }
+    Ok(name)
+}
+
+/// Accepts the error which shows that a step was taken earlier. Returns false after that error.
+fn tolerate<T>(result: client::Result<T>, expected: EtcdError) -> client::Result<bool> {
+    match result {
+        Err(Error::Refused(error)) if error == expected => Ok(false),
+        result => result.map(|_| true),
+    }
+}
+
+pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
+    let name = name(call)?;
+    let (issuer, given) =
+        (Issuer::of_flags(call, &name)?, limit::words(call, &["bytes", "keys", "write-rate"]));
+    let any_key = Target::Prefix("/".to_owned()).key();
+    Rule::parse(any_key.as_bytes(), merge_limits(DEFAULT_LIMITS, &given).as_bytes())
+        .map_err(Exit::bad_flag_value)?;
+    let client = call.connect().await?;
+    if !client.auth_status().await?.enabled {
+        return Err(Exit::error(
+            "each client can read all keys, because authentication is disabled: run `auth init` first",
+        ));
+    }
+    let tenant = register(call, &client, &name, &issuer).await?;
+    let stored = client
+        .get(tenant.rule_key())
+        .await?
+        .kvs
+        .pop()
+        .map(|kv| String::from_utf8_lossy(&kv.value).into_owned());
+    let limits = merge_limits(stored.as_deref().unwrap_or(DEFAULT_LIMITS), &given);
+    client.put(tenant.rule_key(), &limits[..]).await?;
+    let (role, prefix) = (tenant.role(), &tenant.prefix[..]);
+    tolerate(client.role_add(&role).await, EtcdError::RoleAlreadyExist)?;
+    client
+        .role_grant_permission(
+            &role,
+            Type::Readwrite,
+            prefix,
+            client::prefix_end(prefix.as_bytes()),
+        )
+        .await?;
+    issuer.issue(call, &client, &tenant).await?;
+    call.io.print(format!(
+        "The tenant {name} has the prefix {}, the user {}, and the limits {limits}.\nThe files for its clients are in {}.\n",
+        message_text(prefix),
+        tenant.user(),
+        issuer.folder.display()
+    ))
+}
+
+/// Replaces the words of a rule by those with the same names.
+fn merge_limits(rule: &str, given: &[String]) -> String {
+    let words = rule.split_whitespace().chain(given.iter().map(String::as_str));
+    let by_name = BTreeMap::from_iter(words.map(|word| (word.split('=').next(), word)));
+    Vec::from_iter(by_name.into_values()).join(" ")
+}
+
+/// Returns the tenant with this name, and creates its description if it has none.
+async fn register(
+    call: &Call,
+    client: &Client,
+    name: &str,
+    issuer: &Issuer,
+) -> Result<Tenant, Exit> {
+    let requested = call.optional_text("prefix")?;
+    let prefix = requested.map_or_else(|| format!("/{name}/"), str::to_owned);
+    if !prefix.ends_with('/') || reserved::is_key(prefix.as_bytes()) {
+        return Err(Exit::bad_flag_value(
+            "--prefix must end with a slash, and lie outside of __quorate/",
+        ));
+    }
+    loop {
+        let (mut all, revision) = Tenant::all(client).await?;
+        if let Some(known) = all.extract_if(.., |other| other.name == name).next() {
+            if requested.is_some_and(|prefix| prefix != known.prefix) {
+                return Err(Exit::error(format!(
+                    "this tenant has the prefix {}: choose another name",
+                    message_text(&known.prefix)
+                )));
+            }
+            return issuer.check_folder(&known.users).map(|()| known);
+        }
+        if let Some(other) = all
+            .iter()
+            .find(|other| other.prefix.starts_with(&prefix) || prefix.starts_with(&other.prefix))
+        {
+            let (theirs, owner) = (message_text(&other.prefix), message_text(&other.name));
+            return Err(Exit::error(format!(
+                "the prefix overlaps with {theirs} of the tenant {owner}: choose another --prefix"
+            )));
+        }
+        issuer.check_folder(&[])?;
+        let tenant = Tenant {
+            name: name.to_owned(),
+            prefix: prefix.clone(),
+            users: vec![new_user_name(name)],
+            revision,
+        };
+        let count = client.get(&prefix[..]).prefix().count_only().await?.count;
+        let has_role = tolerate(client.role_get(&tenant.role()).await, EtcdError::RoleNotFound)?;
+        if count > 0 && !call.switch("existing-keys") {
+            return Err(Exit::error(format!(
+                "the prefix already has {count} keys: add --existing-keys if they belong to this tenant"
+            )));
+        }
+        if has_role {
+            return Err(Exit::error(format!(
+                "the role {} exists, and may have other users: delete it, or choose another name",
+                tenant.role()
+            )));
+        }
+        if tenant.create(client).await? {
+            return Ok(tenant);
+        }
+    }
+}
+
+pub(crate) async fn rotate(call: &mut Call) -> Result<(), Exit> {
+    let name = name(call)?;
+    if call.switch("keep-old") && call.switch("finish") {
+        return Err(Exit::bad_args(
+            "use --keep-old first, and --finish when all clients have the new files",
+        ));
+    }
+    let (issuer, client) = (Issuer::of_flags(call, &name)?, call.connect().await?);
+    let mut tenant = Tenant::named(&client, &name).await?;
+    if !call.switch("finish") {
+        issuer.check_folder(&tenant.users)?;
+        if issuer.would_replace_certificate_by_password() {
+            return Err(Exit::bad_args(
+                "the tenant's clients use a certificate: add --cluster-key-file",
+            ));
+        }
+        tenant.users.push(new_user_name(&name));
+        tenant.update(&client).await?;
+        issuer.issue(call, &client, &tenant).await?;
+        call.io.print(format!(
+            "The files of the new user {} are in {}.\n",
+            tenant.user(),
+            issuer.folder.display()
+        ))?;
+    }
+    if call.switch("keep-old") {
+        return call
+            .io
+            .print(format!("The old files work until `tenant rotate {name} --finish`.\n"));
+    }
+    let newest = client.user_get(tenant.user()).await;
+    if !newest.is_ok_and(|user| user.roles.contains(&tenant.role())) {
+        return Err(Exit::error(
+            "the new user is not complete, so the old ones stay: repeat the rotation",
+        ));
+    }
+    for old in tenant.users.drain(..tenant.users.len() - 1) {
+        tolerate(client.user_delete(&old).await, EtcdError::UserNotFound)?;
+    }
+    tenant.update(&client).await?;
+    call.io.print(format!("Only the user {} has access now.\n", tenant.user()))
+}
+
+pub(crate) async fn freeze(call: &mut Call) -> Result<(), Exit> {
+    let (name, client) = (name(call)?, call.connect().await?);
+    let frozen = Frozen { client: &client, key: Tenant::named(&client, &name).await?.freeze_key() };
+    freeze::confirm(&client).await?;
+    let uncertain = |text: &str| {
+        format!(
+            "{text}. Some members may reject its writes: repeat the command, or run `tenant unfreeze`"
+        )
+    };
+    let (_, revision) =
+        frozen.set(call.text("reason")).await.map_err(|exit| exit.map_text(uncertain))?;
+    call.io.print(format!("The tenant {name} is frozen at revision {revision}. Only an undo of root can change its keys.\n"))
+}
+
+pub(crate) async fn unfreeze(call: &mut Call) -> Result<(), Exit> {
+    let (name, client) = (name(call)?, call.connect().await?);
+    let frozen = Frozen { client: &client, key: Tenant::named(&client, &name).await?.freeze_key() };
+    let state = if frozen.lift().await? {
+        "accepts writes again"
+    } else {
+        "had no freeze of `tenant freeze`"
+    };
+    call.io.print(format!("The tenant {name} {state}.\n"))
+}
