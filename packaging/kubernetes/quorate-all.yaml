@@ -1121,10 +1121,13 @@ spec:
         summary: Calls fail.
       expr: |
         100
-          * sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{
-              namespace="default",job="quorate-peers",
-              grpc_code=~"Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
-            }[5m]))
+          * sum by (job, instance, grpc_service, grpc_method) (
+              rate(grpc_server_handled_total{
+                namespace="default",job="quorate-peers", grpc_service!~"quoratepb.*",
+                grpc_code=~"Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
+              }[5m])
+                or -rate(quorate_rule_rejected_calls_total{namespace="default",job="quorate-peers"}[5m])
+            )
           / sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{
               namespace="default",job="quorate-peers"
             }[5m]))
@@ -1142,10 +1145,13 @@ spec:
         summary: Calls fail.
       expr: |
         100
-          * sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{
-              namespace="default",job="quorate-peers",
-              grpc_code=~"Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
-            }[5m]))
+          * sum by (job, instance, grpc_service, grpc_method) (
+              rate(grpc_server_handled_total{
+                namespace="default",job="quorate-peers", grpc_service!~"quoratepb.*",
+                grpc_code=~"Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
+              }[5m])
+                or -rate(quorate_rule_rejected_calls_total{namespace="default",job="quorate-peers"}[5m])
+            )
           / sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{
               namespace="default",job="quorate-peers"
             }[5m]))
@@ -1164,7 +1170,7 @@ spec:
       expr: |
         histogram_quantile(0.99, sum by (job, instance, grpc_service, grpc_method, le) (
           rate(grpc_server_handling_seconds_bucket{
-            namespace="default",job="quorate-peers", grpc_type="unary", grpc_method!="Defragment"
+            namespace="default",job="quorate-peers", grpc_type="unary", grpc_service=~"etcdserverpb.*", grpc_method!="Defragment"
           }[5m])
         )) > 0.15
       for: 10m
@@ -1342,6 +1348,20 @@ spec:
       for: 30m
       labels:
         severity: critical
+    - alert: quorateLimitNearlyReached
+      annotations:
+        description: The {{ $labels.rule }} in {{ $labels.job }} uses {{ $value | humanizePercentage
+          }} of its limit "{{ $labels.limit }}", above which its requests fail. Others
+          are not affected. "quoratectl limit list" shows its use, and "quoratectl limit
+          set" raises the limit.
+        summary: A tenant or a client is close to its limit.
+      expr: |
+        max by (job, rule, limit) (
+          quorate_limit_used{namespace="default",job="quorate-peers"} / (quorate_limit_max{namespace="default",job="quorate-peers"} > 0)
+        ) > 0.8
+      for: 5m
+      labels:
+        severity: warning
     - alert: quorateBackupLags
       annotations:
         description: According to {{ $labels.instance }}, the backup of {{ $labels.job

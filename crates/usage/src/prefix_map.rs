@@ -27,8 +27,11 @@ impl<T> FromIterator<(Bytes, T)> for PrefixMap<T> {
     fn from_iter<I: IntoIterator<Item = (Bytes, T)>>(values: I) -> Self {
         let mut sorted = Vec::from_iter(values);
         sorted.sort_by(|one, other| one.0.cmp(&other.0));
+        // One buffer for all prefixes saves a search most of its cache misses.
+        let mut buffer = Bytes::from_iter(sorted.iter().flat_map(|(prefix, _)| prefix).copied());
         let mut map = Self::default();
         for (prefix, value) in sorted {
+            let prefix = buffer.split_to(prefix.len());
             let parent = map.positions_of(&prefix).next();
             map.entries.push(Entry { prefix, parent, value });
         }

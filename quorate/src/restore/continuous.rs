@@ -112,6 +112,11 @@ pub(super) fn write_file(call: &Call) -> Result<(), Exit> {
         file.ok_or_else(|| Exit::bad_flag_value("--to-file must be the name of a new file"))?;
     clean_up_on_signals().map_err(|error| Exit::from_error(&error))?;
     let prefix = call.optional_text("prefix")?.map(str::as_bytes);
+    if prefix.is_some_and(|prefix| !prefix.ends_with(b"/")) {
+        return Err(Exit::bad_flag_value(
+            "--prefix must end with a slash, because /shop would include /shopping/",
+        ));
+    }
     let replay = |dir: &Path| {
         let replayed = selection.replay(dir, &mut progress()).map_err(|error| error.text)?;
         let Some(prefix) = prefix else {

@@ -127,6 +127,9 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     if !responds(&client, time_limit).await {
         return Err(Exit::bad_connection("context deadline exceeded"));
     }
+    if !request.range_end.is_empty() {
+        super::tenant::check_one_tenant(&client, &call.args[0]).await?;
+    }
     let response = if let Some(source) = source {
         // Every user who may undo this key may read it.
         let header = client.get(&request.key[..]).count_only().await?.header;

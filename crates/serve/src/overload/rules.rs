@@ -6,6 +6,7 @@ use super::effects::{Action, Effects};
 use super::held_rules::HeldRules;
 use super::rule_error;
 use super::rule_set::{ActiveRule, RuleSet};
+use super::rule_state::RuleState;
 use api::etcdserverpb::PutRequest;
 use api::quoratepb::{LimitUse, RuleUse, RulesResponse};
 use bytes::Bytes;
@@ -33,12 +34,12 @@ pub(crate) struct Rules {
 
 /// The space that a write in progress needs in prefixes with limits. It counts until this is dropped.
 #[derive(Default)]
-pub(crate) struct Reservation(Vec<(Arc<ActiveRule>, Space)>);
+pub(crate) struct Reservation(Vec<(Arc<Mutex<RuleState>>, Space)>);
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        for (active, growth) in &self.0 {
-            let space = &mut active.state.lock().space;
+        for (state, growth) in &self.0 {
+            let space = &mut state.lock().space;
             space.pending = space.pending - *growth;
         }
     }
@@ -128,7 +129,7 @@ impl Rules {
             let active = group[0].0;
             let puts = group.iter().map(|(_, put)| *put);
             let (growth, exceeded) = self.reserve(active, puts.clone());
-            reservation.0.push((Arc::clone(active), growth));
+            reservation.0.push((Arc::clone(&active.state), growth));
             exceeded.map_or(Ok(()), |limit| self.exceeded(active, limit, sender))?;
             // A put that keeps its value writes the whole record again.
             let bytes = match puts.clone().any(|put| put.ignore_value) {

@@ -227,7 +227,8 @@ async fn three_tenants_follow_the_manual() {
         0,
         &[("--cluster-key-file", "--out successor --cluster-key-file")],
     );
-    assert!(!has_access("shop") && has_access("successor"));
+    assert!(!has_access("shop") && !has_access("successor"), "the old values are in the history");
+    operator.run(". successor/env; quoratectl put /shop-2/x 1");
     let written = writers.stop().await;
     assert_eq!(written.errors, Vec::<String>::new());
     written.assert_stored(&neighbour.api).await;

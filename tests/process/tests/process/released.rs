@@ -186,6 +186,10 @@ async fn history(server: &Server, from: i64, to: i64) -> Value {
     while last <= to {
         let response =
             watch.message().await.expect("the watch continues").expect("the stream is open");
+        // Moved keys have no history before their move.
+        if response.canceled {
+            return json!({ "starts_at": response.compact_revision });
+        }
         for event in response.events {
             last = event.kv.expect("the event has a key").mod_revision;
             if last <= to {

@@ -54,7 +54,9 @@ async fn old_credentials_never_work_again() {
     refused("tenant add outer --prefix /", "overlaps");
     refused("tenant add open --prefix /open", "must end with a slash");
     refused("tenant add other --out shop", "files of another user");
-    refused("tenant add shop --out lost", "cannot tell its password");
+    root("tenant add shop --out lost", "keep their files");
+    root("tenant add shopping", "/shopping/");
+    refused("undo --prefix /shop --revision 1", "includes several tenants");
     root("put /old/a 1", "OK");
     refused("tenant add old", "--existing-keys");
     root("role add tenant-old", "created");
@@ -77,16 +79,17 @@ async fn old_credentials_never_work_again() {
     root("tenant freeze shop", "frozen");
     assert_fails(&server, &format!("{ROOT} tenant remove nobody --yes"), "no tenant");
     root("tenant remove shop --yes", "until a compaction");
-    root("tenant add shop --out again", "keys=1000000");
+    refused("tenant add shop --out again --prefix /shop/", "could read the deleted keys");
+    root("tenant add shop --out again", "the prefix /shop-2/");
     assert_fails(&server, &format!("{second} get /shop/b"), "authentication failed");
-    assert_succeeds(&server, &format!("{} put /shop/c 1", login(&server, "again")), "OK");
+    assert_succeeds(&server, &format!("{} put /shop-2/c 1", login(&server, "again")), "OK");
 
     let (destination, to) = start(&[]);
     root(
-        &format!("move /shop/ --finish --dest-endpoints {}", destination.client_address()),
-        "tenant add shop --prefix /shop/ --existing-keys",
+        &format!("move /shop-2/ --finish --dest-endpoints {}", destination.client_address()),
+        "tenant add shop --prefix /shop-2/ --existing-keys",
     );
-    assert_eq!(to.get("__quorate/limits/prefix//shop/").await.unwrap().count, 1);
+    assert_eq!(to.get("__quorate/limits/prefix//shop-2/").await.unwrap().count, 1);
     refused("tenant remove shop --yes", "--unfreeze");
 }
 
@@ -221,6 +224,7 @@ async fn a_snapshot_of_one_prefix_has_nothing_of_the_others() {
         !restore(format!("{from} --prefix /typo/ --to-file a.db"))
             && !restore(format!("{from} --prefix /a/"))
     );
+    assert!(!restore(format!("{from} --prefix /a --to-file a.db")));
     assert!(restore(format!("{from} --prefix /a/ --to-file a.db")));
     let file = std::fs::read(server.folder().join("a.db")).unwrap();
     assert!(!file.windows(6).any(|part| part == b"secret"));

@@ -2,10 +2,10 @@
 //!
 //! Invariant: the name of a user is never used again. So a certificate, a password or a token ends with its user.
 
-use super::{Tenant, tolerate};
+use super::{Tenant, has_user};
 use crate::{Call, Exit};
 use cli::new_files;
-use client::{Client, EtcdError};
+use client::Client;
 use net::{ClusterKey, Holder, PortKind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -75,35 +75,35 @@ impl Issuer {
         self.key.is_none() && self.read("client.crt").is_some()
     }
 
-    /// Creates the newest user of a tenant and its files, as far as they are missing.
+    /// Creates the newest user of a tenant and its files, as far as they are missing. Returns false if the folder lacks the
+    /// files, because the cluster cannot tell the password of an existing user.
     pub(super) async fn issue(
         &self,
         call: &mut Call,
         client: &Client,
         tenant: &Tenant,
-    ) -> Result<(), Exit> {
+    ) -> Result<bool, Exit> {
         let user = tenant.user();
-        if self.present_user().as_deref() != Some(user) {
-            if self.key.is_none() && tolerate(client.user_get(user).await, EtcdError::UserNotFound)?
-            {
-                return Err(Exit::error(
-                    "the tenant exists, and the cluster cannot tell its password: name its folder with --out, or run `tenant rotate`",
-                ));
-            }
+        let exists = has_user(client, user).await?;
+        let lacks_certificate = self.key.is_some() && self.read("client.crt").is_none();
+        let lacks_files = lacks_certificate || self.present_user().as_deref() != Some(user);
+        let can_write = self.key.is_some() || !exists;
+        if lacks_files && can_write {
             self.write_files(call, client, tenant)?;
         }
-        let added = match self.read("password") {
-            Some(password) => client.user_add(user, password.trim()).await,
-            None => client.user_add_without_password(user).await,
-        };
-        tolerate(added, EtcdError::UserAlreadyExist)?;
+        match self.read("password") {
+            _ if exists => {}
+            Some(password) => drop(client.user_add(user, password.trim()).await?),
+            None => drop(client.user_add_without_password(user).await?),
+        }
         client.user_grant_role(user, &tenant.role()).await?;
         if self.read("password").is_some() && !call.text("cert").is_empty() {
             call.io.print_error(&format!(
-                "Note: without --cluster-key-file, the folder has no certificate. Let your CA sign one with the common name {user}"
+                "Note: without --cluster-key-file, the folder has no certificate. Repeat the command with that flag, or let \
+                 your own CA sign one with the common name {user}"
             ));
         }
-        Ok(())
+        Ok(!lacks_files || can_write)
     }
 
     fn write_files(&self, call: &Call, client: &Client, tenant: &Tenant) -> Result<(), Exit> {

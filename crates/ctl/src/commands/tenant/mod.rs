@@ -16,7 +16,8 @@ use super::{limit, one_argument, utf8_name};
 use crate::key_text::message_text;
 use crate::{Call, Exit};
 use api::authpb::permission::Type;
-use client::{Client, Error, EtcdError};
+use api::quoratepb::StorageRequest;
+use client::Client;
 use credentials::{Issuer, new_user_name};
 use std::collections::BTreeMap;
 use usage::reserved;
@@ -41,12 +42,38 @@ fn name(call: &Call) -> Result<String, Exit> {
     Ok(name)
 }
 
-/// Accepts the error which shows that a step was taken earlier. Returns false after that error.
-fn tolerate<T>(result: client::Result<T>, expected: EtcdError) -> client::Result<bool> {
-    match result {
-        Err(Error::Refused(error)) if error == expected => Ok(false),
-        result => result.map(|_| true),
+// A failed call would show the same, but would raise the alert for failed requests.
+async fn has_role(client: &Client, role: &str) -> client::Result<bool> {
+    Ok(client.role_list().await?.roles.iter().any(|other| other == role))
+}
+
+async fn has_user(client: &Client, user: &str) -> client::Result<bool> {
+    Ok(client.user_list().await?.users.iter().any(|other| other == user))
+}
+
+async fn delete_users(client: &Client, users: &[String]) -> client::Result<()> {
+    for user in client.user_list().await?.users.iter().filter(|user| users.contains(user)) {
+        client.user_delete(user).await?;
     }
+    Ok(())
+}
+
+/// Fails if a prefix lacks the last slash of one tenant, and so includes another one.
+pub(super) async fn check_one_tenant(client: &Client, prefix: &[u8]) -> Result<(), Exit> {
+    if prefix.is_empty() || prefix.ends_with(b"/") {
+        return Ok(());
+    }
+    // Only root can read the tenants, and change several.
+    let (all, _) = Tenant::all(client).await.unwrap_or_default();
+    let included =
+        Vec::from_iter(all.iter().filter(|tenant| tenant.prefix.as_bytes().starts_with(prefix)));
+    let meant = included.iter().find(|tenant| tenant.prefix.len() == prefix.len() + 1);
+    meant.filter(|_| included.len() > 1).map_or(Ok(()), |meant| {
+        Err(Exit::bad_args(format!(
+            "this prefix includes several tenants: write {}",
+            message_text(&meant.prefix)
+        )))
+    })
 }
 
 pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
@@ -72,7 +99,9 @@ pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
     let limits = merge_limits(stored.as_deref().unwrap_or(DEFAULT_LIMITS), &given);
     client.put(tenant.rule_key(), &limits[..]).await?;
     let (role, prefix) = (tenant.role(), &tenant.prefix[..]);
-    tolerate(client.role_add(&role).await, EtcdError::RoleAlreadyExist)?;
+    if !has_role(&client, &role).await? {
+        client.role_add(&role).await?;
+    }
     client
         .role_grant_permission(
             &role,
@@ -81,13 +110,12 @@ pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
             client::prefix_end(prefix.as_bytes()),
         )
         .await?;
-    issuer.issue(call, &client, &tenant).await?;
-    call.io.print(format!(
-        "The tenant {name} has the prefix {}, the user {}, and the limits {limits}.\nThe files for its clients are in {}.\n",
-        message_text(prefix),
-        tenant.user(),
-        issuer.folder.display()
-    ))
+    let files = match issuer.issue(call, &client, &tenant).await? {
+        true => format!("The files for its clients are in {}", issuer.folder.display()),
+        false => "Its clients keep their files. If those are lost, run `tenant rotate`".to_owned(),
+    };
+    let (prefix, user) = (message_text(prefix), tenant.user());
+    call.io.print(format!("The tenant {name} has the prefix {prefix}, the user {user}, and the limits {limits}.\n{files}.\n"))
 }
 
 /// Replaces the words of a rule by those with the same names.
@@ -105,7 +133,8 @@ async fn register(
     issuer: &Issuer,
 ) -> Result<Tenant, Exit> {
     let requested = call.optional_text("prefix")?;
-    let prefix = requested.map_or_else(|| format!("/{name}/"), str::to_owned);
+    let mut number = 1;
+    let mut prefix = requested.map_or_else(|| format!("/{name}/"), str::to_owned);
     if !prefix.ends_with('/') || reserved::is_key(prefix.as_bytes()) {
         return Err(Exit::bad_flag_value(
             "--prefix must end with a slash, and lie outside of __quorate/",
@@ -139,13 +168,23 @@ async fn register(
             revision,
         };
         let count = client.get(&prefix[..]).prefix().count_only().await?.count;
-        let has_role = tolerate(client.role_get(&tenant.role()).await, EtcdError::RoleNotFound)?;
+        if count == 0 && !call.switch("existing-keys") && has_history(client, &prefix).await? {
+            if requested.is_some() {
+                return Err(Exit::error(
+                    "the tenant could read the deleted keys in the history of this prefix: wait for a compaction, choose another \
+                     --prefix, or add --existing-keys",
+                ));
+            }
+            number += 1;
+            prefix = format!("/{name}-{number}/");
+            continue;
+        }
         if count > 0 && !call.switch("existing-keys") {
             return Err(Exit::error(format!(
                 "the prefix already has {count} keys: add --existing-keys if they belong to this tenant"
             )));
         }
-        if has_role {
+        if has_role(client, &tenant.role()).await? {
             return Err(Exit::error(format!(
                 "the role {} exists, and may have other users: delete it, or choose another name",
                 tenant.role()
@@ -155,6 +194,12 @@ async fn register(
             return Ok(tenant);
         }
     }
+}
+
+async fn has_history(client: &Client, prefix: &str) -> client::Result<bool> {
+    let request = StorageRequest { prefix: prefix.to_owned().into(), limit: 1, depth: 1 };
+    let total = client.admin().storage(&request).await?.total.unwrap_or_default();
+    Ok(total.keys + total.old_revisions > 0)
 }
 
 pub(crate) async fn rotate(call: &mut Call) -> Result<(), Exit> {
@@ -193,9 +238,8 @@ pub(crate) async fn rotate(call: &mut Call) -> Result<(), Exit> {
             "the new user is not complete, so the old ones stay: repeat the rotation",
         ));
     }
-    for old in tenant.users.drain(..tenant.users.len() - 1) {
-        tolerate(client.user_delete(&old).await, EtcdError::UserNotFound)?;
-    }
+    let old = Vec::from_iter(tenant.users.drain(..tenant.users.len() - 1));
+    delete_users(&client, &old).await?;
     tenant.update(&client).await?;
     call.io.print(format!("Only the user {} has access now.\n", tenant.user()))
 }

@@ -1,11 +1,11 @@
 //! `tenant remove`.
 
-use super::{Tenant, name, tolerate};
+use super::{Tenant, delete_users, has_role, name};
 use crate::key_text::{key_text, message_text};
 use crate::progress::Progress;
 use crate::{Call, Exit};
 use api::quoratepb::{FactsRequest, FactsResponse};
-use client::{Client, Delete, EtcdError};
+use client::{Client, Delete};
 use usage::reserved::Freeze;
 
 /// The keys in one deletion. A larger one would delay the writes of the other tenants.
@@ -37,10 +37,10 @@ pub(crate) async fn remove(call: &mut Call) -> Result<(), Exit> {
         Exit::error("nothing was deleted, because the tenant has got another prefix")
     })?;
     // Without its users, the tenant cannot write again.
-    for user in &tenant.users {
-        tolerate(client.user_delete(user).await, EtcdError::UserNotFound)?;
+    delete_users(&client, &tenant.users).await?;
+    if has_role(&client, &tenant.role()).await? {
+        client.role_delete(&tenant.role()).await?;
     }
-    tolerate(client.role_delete(&tenant.role()).await, EtcdError::RoleNotFound)?;
     client.delete(tenant.freeze_key()).await?;
     delete_keys(&client, &tenant.prefix).await?;
     let last =
