@@ -10,8 +10,7 @@
 //! Invariant: gaps do not affect how an entry is applied. A member of etcd knows none, and must reach the same state.
 
 use crate::index::KeyRange;
-use crate::store::Mvcc;
-use crate::{Changes, Error, Result};
+use crate::{Error, Result};
 use backend::{Bucket, Buckets, Store};
 use bytes::Bytes;
 use prost::Message;
@@ -49,7 +48,7 @@ struct StoredGaps {
 #[derive(Clone, Debug, Default)]
 pub struct Gaps(Option<Arc<[Gap]>>);
 
-/// The arguments of [`Mvcc::raise`].
+/// The arguments of [`crate::Mvcc::raise`].
 #[derive(Clone, Debug, Default)]
 pub struct Raise {
     /// The new revision is this far above the present one, and above `above`.
@@ -84,6 +83,27 @@ impl Gaps {
         let StoredGaps { gaps } =
             StoredGaps::decode(&value[..]).map_err(|_| Error::BadMeta { key: META_KEY })?;
         Ok(Self(Some(gaps.into())))
+    }
+
+    /// Adds the gap of a raise from the revision `last`, drops the compacted gaps, and saves the list. Returns the new
+    /// revision, or `None` if that would overflow.
+    pub(crate) fn add(
+        &mut self,
+        store: &mut Store,
+        last: i64,
+        compact_revision: i64,
+        raise: Raise,
+    ) -> Option<i64> {
+        let Raise { amount, above, uncertain, key, range_end } = raise;
+        let raised_to = last.max(above).checked_add(amount.max(1))?;
+        let common = self.before(last, uncertain.max(0)).max(1);
+        let mut gaps = self.list().to_vec();
+        gaps.retain(|gap| gap.raised_to > compact_revision);
+        gaps.push(Gap { common, last, raised_to, key, range_end });
+        let stored = StoredGaps { gaps };
+        store.set(Bucket::Meta, META_KEY.as_bytes(), &stored.encode_to_vec());
+        self.0 = Some(stored.gaps.into());
+        Some(raised_to)
     }
 
     /// Returns the gaps, the oldest first. The list can lack those that are compacted.
@@ -139,35 +159,6 @@ impl Gaps {
             }
         }
         earlier
-    }
-}
-
-impl Mvcc {
-    /// Raises the revision, and keeps the history. The caller passes the changes on like those of a transaction.
-    ///
-    /// etcd takes its revision from the last record. So the raise creates and deletes the empty key, which no request
-    /// can read, write or watch.
-    pub fn raise(&mut self, store: &mut Store, raise: Raise) -> Option<Changes> {
-        let Raise { amount, above, uncertain, key, range_end } = raise;
-        let last = self.revision;
-        let raised_to = last.max(above).checked_add(amount.max(1))?;
-        let common = self.gaps.before(last, uncertain.max(0)).max(1);
-        let mut gaps = self.gaps.list().to_vec();
-        gaps.retain(|gap| gap.raised_to > self.compact_revision);
-        gaps.push(Gap { common, last, raised_to, key, range_end });
-        let stored = StoredGaps { gaps };
-        store.set(Bucket::Meta, META_KEY.as_bytes(), &stored.encode_to_vec());
-        (self.gaps, self.revision) = (Gaps(Some(stored.gaps.into())), raised_to - 1);
-        let mut txn = self.begin(store);
-        txn.put(Bytes::new(), b"", 0);
-        txn.delete_range(b"", b"");
-        txn.end()
-    }
-
-    /// Returns the gaps.
-    #[must_use]
-    pub fn gaps(&self) -> &Gaps {
-        &self.gaps
     }
 }
 

@@ -138,6 +138,12 @@ impl Mvcc {
         }
     }
 
+    /// Returns the revisions that raises have skipped.
+    #[must_use]
+    pub fn gaps(&self) -> &Gaps {
+        &self.gaps
+    }
+
     /// Makes all changes visible to readers. The caller must have committed `Store` since the last change.
     pub fn publish(&mut self) {
         // A new compaction first computes a hash. `pin` keeps the records for that hash readable, so it must be called

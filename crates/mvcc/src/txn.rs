@@ -5,7 +5,7 @@ use crate::index::{Item, KeyRange};
 use crate::range::Scope;
 use crate::read::{self, Read};
 use crate::store::Mvcc;
-use crate::{Change, Changes, Gaps, Result, View};
+use crate::{Change, Changes, Gaps, Raise, Result, View};
 use backend::{KeyValue, Location, Revision, Store};
 use bytes::Bytes;
 use std::ops::ControlFlow;
@@ -26,6 +26,18 @@ impl Mvcc {
     /// Starts a write transaction. Its changes become part of the next commit of `store`.
     pub fn begin<'a>(&'a mut self, store: &'a mut Store) -> Txn<'a> {
         Txn { start_revision: self.revision, mvcc: self, store, changes: Vec::new() }
+    }
+
+    /// Raises the revision, and keeps the history. The caller passes the changes on like those of a transaction.
+    ///
+    /// etcd takes its revision from the last record. So the raise creates and deletes the empty key, which no request
+    /// can read, write or watch.
+    pub fn raise(&mut self, store: &mut Store, raise: Raise) -> Option<Changes> {
+        self.revision = self.gaps.add(store, self.revision, self.compact_revision, raise)? - 1;
+        let mut txn = self.begin(store);
+        txn.put(Bytes::new(), b"", 0);
+        txn.delete_range(b"", b"");
+        txn.end()
     }
 }
 

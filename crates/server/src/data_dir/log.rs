@@ -20,8 +20,17 @@ pub(crate) const SKIPPED_TERMS: u64 = 1000;
 
 /// Returns true if the terms of two consecutive entries show that the member lost its log after the first of them, and
 /// continued without it.
-pub(crate) fn is_log_lost_between(previous: u64, term: u64) -> bool {
+fn is_log_lost_between(previous: u64, term: u64) -> bool {
     term > previous + SKIPPED_TERMS
+}
+
+/// Returns the terms of the last two leaders, which determine whether lease checkpoints are valid. A checkpoint stores
+/// the remaining TTL of a lease, and a renewal removes it. If the member lost its log after term `previous` and
+/// continued from its store alone, such renewals may be lost, and leases would expire too early. In that case, this
+/// function returns 0 as the previous term, which invalidates the previous leader's checkpoints.
+pub(crate) fn lease_terms(previous: u64, current: u64) -> lease::Terms {
+    let previous = if is_log_lost_between(previous, current) { 0 } else { previous };
+    lease::Terms { current, previous }
 }
 
 /// The last entry of a store, and the members at that entry.

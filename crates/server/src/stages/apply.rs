@@ -12,7 +12,7 @@ mod change_log;
 mod compaction;
 mod stall;
 
-use crate::data_dir::log::is_log_lost_between;
+use crate::data_dir::log::lease_terms;
 use crate::data_dir::store::{self, OldStore};
 use crate::data_dir::{install, vacancies};
 use crate::describe;
@@ -289,13 +289,12 @@ impl<O: EventHandler> ApplyStage<O> {
             }
             Err(error) => return Err(fatal(error)),
         };
+        if let Some(Ok(Reply::Raised { from, to })) = applied.as_ref().map(|done| &done.reply) {
+            tracing::info!(from, to, "raised the revision");
+        }
         if apply::raise_in(entry.data()).is_some() {
             // New members need a snapshot in its place, and so does another program that continues with these files.
             snapshot::request_snapshot(&self.shared);
-        }
-        if let Some(Ok(Reply::Raised { from, to })) = applied.as_ref().map(|applied| &applied.reply)
-        {
-            tracing::info!(from, to, "raised the revision");
         }
         let op = applied.as_ref().map(|applied| applied.op);
         if matches!(op, None | Some(Op::ClusterVersionSet | Op::ClusterMemberAttrSet)) {
@@ -418,11 +417,8 @@ impl<O: EventHandler> ApplyStage<O> {
         self.shared.publish_cluster(&self.machine);
         snapshot::request_for_version(shared, version_before, self.machine.cluster().version());
         let changed = self.machine.take_changes();
-        if changed
-            .iter()
-            .flat_map(|txn| &txn.list)
-            .any(|change| usage::reserved::is_enforced(&change.key))
-        {
+        let mut keys = changed.iter().flat_map(|txn| &txn.list).map(|change| &change.key);
+        if keys.any(|key| usage::reserved::is_enforced(key)) {
             shared.rules_changed();
         }
         let compacted = self.machine.mvcc().compact_revision();
@@ -584,15 +580,6 @@ impl<O: EventHandler> ApplyStage<O> {
         let applied_bytes = self.shared.snapshots.applied_bytes.load(Ordering::Relaxed);
         SnapshotState { index, term, data, conf_state, applied_bytes }
     }
-}
-
-/// Returns the terms of the last two leaders, which determine whether lease checkpoints are valid. A checkpoint stores
-/// the remaining TTL of a lease, and a renewal removes it. If the member lost its log after term `previous` and
-/// continued from its store alone, such renewals may be lost, and leases would expire too early. In that case, this
-/// function returns 0 as the previous term, which invalidates the previous leader's checkpoints.
-fn lease_terms(previous: u64, current: u64) -> lease::Terms {
-    let previous = if is_log_lost_between(previous, current) { 0 } else { previous };
-    lease::Terms { current, previous }
 }
 
 fn fatal(error: ApplyError) -> Fatal {

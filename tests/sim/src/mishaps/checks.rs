@@ -121,6 +121,10 @@ impl World {
         if process.member.greeting(0).recovery_term > 0 {
             self.coverage.hit(Point::Recoveries);
             self.has_recovered = true;
+            // An only voter has no peer from which to recover, so each copy of it is a cluster of its own.
+            if self.hosts[n].volume.voters.len() == 1 {
+                self.fork(n, loss);
+            }
             self.note(format_args!("{n} votes again"));
         } else if process.has_met_witness {
             self.violated(NO_VOTE, format!("{n} takes part"));
