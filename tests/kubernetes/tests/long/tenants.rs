@@ -239,6 +239,7 @@ async fn three_tenants_follow_the_manual() {
         tokio::time::sleep(Duration::from_secs(20)).await;
     }
     assert!(!flood.is_finished());
+    flood.abort();
     neighbour.assert_running();
     let firing = alerts(prometheus, "firing");
     let names = BTreeSet::from_iter(

@@ -26,6 +26,7 @@ const PAGES: [&str; 20] = [
     "docs/load.md",
     "docs/migrating.md",
     "docs/monitoring.md",
+    "docs/moving.md",
     "docs/proxies.md",
     "docs/quorateutl.md",
     "docs/recovery.md",
@@ -288,6 +289,11 @@ fn load() {
 #[test]
 fn monitoring() {
     check("docs/monitoring.md");
+}
+
+#[test]
+fn moving() {
+    check("docs/moving.md");
 }
 
 #[test]

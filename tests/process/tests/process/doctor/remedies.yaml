@@ -312,6 +312,9 @@
     ctl put __quorate/limits/address/127.0.0.1 request-rate=0
   remedy: follow
 
+- check: limit
+  elsewhere: process/tests/process/tenants.rs a_limit_counts_present_values_and_writes_in_progress
+
 - check: overload
   text: were overloaded
   trouble: |
