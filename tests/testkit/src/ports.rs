@@ -24,9 +24,9 @@ const STRIDE: u64 = 219;
 
 /// Ports in the data directories of `tests/released` and `tests/interop/data`. They stay free for the members of these
 /// directories, which must use their previous ports.
-const PORTS_IN_DATA: [u16; 14] = [
+const PORTS_IN_DATA: [u16; 17] = [
     23_762, 24_646, 25_038, 26_942, 27_746, 29_229, 29_640, 29_641, 29_642, 29_644, 29_651, 29_652,
-    29_653, 31_818,
+    29_653, 29_661, 29_662, 29_663, 31_818,
 ];
 
 /// Returns an unused loopback address. This process returns the same address again only after all other ports.

@@ -13,7 +13,7 @@ use std::process::Command;
 use testkit::figures;
 use testkit::ports::free_address;
 
-const PAGES: [&str; 20] = [
+const PAGES: [&str; 21] = [
     "README.md",
     "docs/audit-log.md",
     "docs/backups.md",
