@@ -94,6 +94,19 @@ async fn old_credentials_never_work_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_burst_of_small_puts_stays_within_a_limit() {
+    let server = block_in_place(|| Server::start(&subject(), Options::default()));
+    let kv = client(from_ref(&server));
+    for prefix in ["/a/", "/b/", "/c/"] {
+        assert_succeeds(&server, &format!("limit set prefix {prefix} --keys 10"), "keys");
+        join_all((0..500).map(|number| kv.put(format!("{prefix}{number}"), "").into_future()))
+            .await;
+        let count = kv.get(prefix).prefix().count_only().await.unwrap().count;
+        assert!((1..=10).contains(&count), "{count}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_limit_counts_present_values_and_writes_in_progress() {
     let metrics = free_address();
     let (server, kv) = start(&[
