@@ -4,6 +4,7 @@ use super::*;
 use crate::history::{ReceivedMessage, WatchLog};
 use crate::load::{END, FIRST};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, PutResponse, RangeRequest, RangeResponse};
+use api::etcdserverpb::{DeleteRangeResponse, LeaseRevokeResponse};
 use api::mvccpb::KeyValue;
 use checks::WatchSettings;
 
@@ -252,4 +253,38 @@ fn deletions_are_assigned_to_possible_requests() {
     history.watch_logs[0].messages.push(deleted("tester/b", 6));
     history.last = 6;
     assert_eq!(check(&history, true)[0].guarantee, CAUSES);
+}
+
+#[test]
+fn a_revocation_can_have_the_revision_at_which_its_last_key_was_deleted() {
+    let write = |request, reply, revision, from| {
+        let request = ClientRequest::Write(Box::new(request));
+        operation(request, ClientResponse::Write(reply, revision), from)
+    };
+    let put = PutRequest { key: "tester/a".into(), value: "1".into(), lease: 7, ..<_>::default() };
+    let put = InternalRaftRequest { put: Some(put), ..<_>::default() };
+    let lease_revoke = Some(LeaseRevokeRequest { id: 7 });
+    let revoke = InternalRaftRequest { lease_revoke, ..<_>::default() };
+    let delete = || {
+        let delete = DeleteRangeRequest { key: "tester/a".into(), ..<_>::default() };
+        let request = InternalRaftRequest { delete_range: Some(delete), ..<_>::default() };
+        let response = DeleteRangeResponse { deleted: 1, ..<_>::default() };
+        write(request, Reply::DeleteRange(response), 3, 11)
+    };
+    let operations = vec![
+        write(put, Reply::Put(PutResponse::default()), 2, 0),
+        write(revoke, Reply::LeaseRevoke(LeaseRevokeResponse::default()), 3, 10),
+        delete(),
+    ];
+    let mut history = history(operations, &[("1", 2)]);
+    let messages = &mut history.watch_logs[0].messages;
+    messages[0].events[0].kv.lease = 7;
+    let kv = KeyValue { key: "tester/a".into(), mod_revision: 3, ..<_>::default() };
+    let events = vec![KeyEvent { tombstone: true, kv, previous: None }];
+    messages.push(ReceivedMessage { at: Duration::from_millis(50), revision: 3, events });
+    history.last = 3;
+    assert_eq!(check(&history, true), []);
+    // Two deletions cannot both have removed the key.
+    history.operations.push(delete());
+    assert_eq!(check(&history, true)[0].guarantee, DURABILITY);
 }

@@ -31,7 +31,10 @@ impl HistoryChecker<'_> {
         let mut acknowledged: Vec<usize> = acknowledged.collect();
         acknowledged
             .retain(|index| !self.applied.contains_key(index) && self.deletes(*index, events));
-        if let Some(index) = acknowledged.first() {
+        // The response to a revocation does not show whether the lease still had keys. It can have the revision of the
+        // deletion that removed them.
+        let is_certain = |index: &&usize| changes(&operations[**index]) == Some(true);
+        if let Some(index) = acknowledged.iter().find(is_certain).or(acknowledged.first()) {
             return Some(*index);
         }
         // A watcher may receive an event long after the change. A request that was sent after a response with this
