@@ -221,6 +221,26 @@ impl World {
         self.close_broken_streams();
     }
 
+    /// Follows the manual for a learner that a forced start has removed before it received its first entry. After a restart,
+    /// it knows no member that could report the removal, so it never stops by itself.
+    pub(super) fn give_up_forgotten_learners(&mut self) {
+        if self.coverage.count(Point::Forced) == 0 {
+            return;
+        }
+        for n in 0..self.size {
+            let Some(empty) = self.member(n).filter(|member| member.raft().last_index == 0) else {
+                continue;
+            };
+            let has_removed = |other: &usize| {
+                self.member(*other).is_some_and(|other| other.confirms_removal_of(empty.id()))
+            };
+            if self.serving.iter().any(has_removed) {
+                self.crash(n, 2);
+                self.hosts[n].is_refused = true;
+            }
+        }
+    }
+
     /// Follows the advice of the errors: a member that has stopped gets an empty volume, and joins a serving cluster.
     pub(super) fn replace_refused_members(&mut self) {
         if !self.serving.iter().any(|n| self.leader_of(*n).is_some()) {

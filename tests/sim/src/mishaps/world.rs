@@ -98,6 +98,7 @@ impl Simulated for World {
             if self.now == FAULT_PHASE + RECOVERY_MAX {
                 return self.check_stalled_cluster();
             }
+            self.give_up_forgotten_learners();
             self.replace_refused_members();
             self.tick();
         }
