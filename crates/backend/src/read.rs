@@ -197,6 +197,12 @@ impl Reader {
         self.shared.file_bytes()
     }
 
+    /// Returns the size that the files will have once all frames are written. This is as cheap as [`Reader::file_bytes`].
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        self.shared.file_bytes() + self.shared.overlay_bytes()
+    }
+
     /// Returns true if the store stays below `quota` with `bytes` more, at least after the rewrites that are due.
     #[must_use]
     pub fn has_space(&self, bytes: u64, quota: u64) -> bool {

@@ -437,6 +437,11 @@ impl Shared {
         self.reader.read().file_bytes()
     }
 
+    /// See [`backend::Reader::size_bytes`].
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.reader.read().size_bytes()
+    }
+
     /// See [`backend::Reader::has_space`].
     pub(crate) fn has_space(&self, bytes: u64, quota: u64) -> bool {
         self.reader.read().has_space(bytes, quota)

@@ -14,6 +14,7 @@ use grpc::{Code, Status};
 use mvcc::{KeyRange, RangeQuery, Read as _, Space};
 use parking_lot::Mutex;
 use server::{Identity, Server};
+use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -34,7 +35,7 @@ pub(crate) struct Rules {
 
 /// The space that a write in progress needs in prefixes with limits. It counts until this is dropped.
 #[derive(Default)]
-pub(crate) struct Reservation(Vec<(Arc<Mutex<RuleState>>, Space)>);
+pub(crate) struct Reservation(SmallVec<[(Arc<Mutex<RuleState>>, Space); 1]>);
 
 impl Drop for Reservation {
     fn drop(&mut self) {
@@ -106,7 +107,7 @@ impl Rules {
     ) -> Result<(Reservation, Duration), Status> {
         let may_exist = self.server.rules_version() != self.empty_version.load(Relaxed);
         let (rules, mut allowed) = (may_exist.then(|| self.current()), Ok(()));
-        let mut limited: Vec<(&Arc<ActiveRule>, &PutRequest)> = Vec::new();
+        let mut limited: SmallVec<[(&Arc<ActiveRule>, &PutRequest); 2]> = SmallVec::new();
         request.visit(&mut |change| {
             let (key, range_end) = change.range();
             if allowed.is_ok() && (reserved::is_key(key) || !range_end.is_empty()) {
@@ -177,7 +178,7 @@ impl Rules {
     }
 
     fn counts_history(&self) -> bool {
-        rule::counts_history(self.server.file_bytes(), self.quota_bytes())
+        rule::counts_history(self.server.size_bytes(), self.quota_bytes())
             && rule::counts_history(self.server.status().in_use_bytes, self.quota_bytes())
     }
 

@@ -41,10 +41,10 @@ impl Server {
         Err(api::Error::NoSpace.into())
     }
 
-    /// Returns the size of the store's files. This is much cheaper than [`Server::status`].
+    /// Returns the size of the store, including what is not written yet. This is much cheaper than [`Server::status`].
     #[must_use]
-    pub fn file_bytes(&self) -> u64 {
-        self.shared.file_bytes()
+    pub fn size_bytes(&self) -> u64 {
+        self.shared.size_bytes()
     }
 
     /// Returns true while puts should wait, because compacted history that is not freed yet fills the quota.

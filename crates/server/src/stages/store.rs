@@ -387,6 +387,8 @@ mod tests {
         }
         assert!(single.member.shared().usage().overlay_bytes > 0, "the index is not published");
         assert!(single.with_store(|store| store.pause()) < IDLE_PERIOD);
+        let shared = single.member.shared();
+        assert_eq!(shared.size_bytes(), shared.file_bytes() + shared.usage().overlay_bytes);
     }
 
     /// Returns the number of steps in which a defragmentation rewrites the frames of six puts. The limit of a step is

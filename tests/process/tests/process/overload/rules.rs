@@ -26,7 +26,10 @@ async fn a_full_prefix_stops_only_its_own_writes_and_members_of_etcd_keep_equal_
     let Some(etcd) = Program::current_etcd() else { return };
     let options =
         Options::without_sync().with_rare_elections().flag("--quota-backend-bytes=50000000");
-    let mut cluster = block_in_place(|| Cluster::start(&[subject(), subject(), etcd], &options));
+    let mut members = Cluster::prepare(&[subject(), subject(), etcd], &options);
+    // With such large values, etcd's file is up to 11 MB larger than ours, which is more than the last fifth of the quota.
+    members[2].add_flag("--quota-backend-bytes=100000000");
+    let mut cluster = block_in_place(|| Cluster::start_prepared(members));
     cluster.transfer_leadership(0).await;
     let set = run(&cluster.members[2], "limit set prefix /noise/ --bytes 4MB");
     assert!(set.contains("bytes=4MB") && set.contains("this member ignores limits"), "{set}");
