@@ -80,7 +80,7 @@ enum Command {
     },
     /// Run all benchmarks, or one of them; or compare Quorate with the real etcd
     Bench {
-        /// The name of a benchmark; or `--beside etcd`, which has its own --help
+        /// The name of a benchmark; or `growth` or `--beside etcd`, which have their own --help
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },

@@ -165,7 +165,7 @@ pub fn decode(data: &Bytes) -> Result<InternalRaftRequest, EntryError> {
         Ok(request) => return Ok(request),
         Err(error) => error,
     };
-    if !error.to_string().contains(DEPTH_ERROR) {
+    if !is_too_deep(&error) {
         return Err(error.into());
     }
     let ShallowRequest { header, id, txn } = ShallowRequest::decode(data)?;
@@ -173,8 +173,11 @@ pub fn decode(data: &Bytes) -> Result<InternalRaftRequest, EntryError> {
     Ok(InternalRaftRequest { header, id, txn, ..InternalRaftRequest::default() })
 }
 
-/// Part of the library's error text for a message that is nested too deeply. Only the text identifies this error.
-const DEPTH_ERROR: &str = "recursion limit reached";
+/// Returns true if a message is nested too deeply for the library. Only the text identifies this error.
+#[must_use]
+pub fn is_too_deep(error: &DecodeError) -> bool {
+    error.to_string().contains("recursion limit reached")
+}
 
 /// Returns the id of an encoded request, or 0 if it has none or cannot be decoded. If the request has a header, the id
 /// in the header counts.

@@ -45,7 +45,8 @@ pub use convert::{decode_record, range_query, range_response};
 pub use deferred::PLACEHOLDER;
 pub use entry::decode as decode_request;
 pub use entry::{
-    EntryError, check_entry, check_new_name, encode_request, is_quick, request_id, without_login,
+    EntryError, check_entry, check_new_name, encode_request, is_quick, is_too_deep, request_id,
+    without_login,
 };
 pub use image::{Image, ImageError, database_index, import, import_at_start};
 pub use image::{import_item, stream};

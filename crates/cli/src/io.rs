@@ -5,7 +5,31 @@ use crate::stop::Stop;
 use go::io_error_text;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-use std::io::{BufRead, BufReader, IsTerminal as _, Write};
+use std::io::{BufRead, BufReader, IsTerminal as _, Read, Take, Write};
+
+limits::limit! {
+    /// Maximum bytes of standard input for one request. Servers accept 1.5 MiB by default.
+    const INPUT_BYTES_MAX: u64 = 256 << 20, random_min 16 << 20;
+}
+
+/// An input that fails when it reaches its limit.
+struct LimitedInput(Take<Box<dyn BufRead + Send>>);
+
+impl Read for LimitedInput {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        let read = self.0.read(buffer)?;
+        if self.0.limit() == 0 {
+            let mib = INPUT_BYTES_MAX.get() >> 20;
+            let text = format!("it has more than {mib} MiB, which is the limit for one request");
+            return Err(std::io::Error::other(text));
+        }
+        Ok(read)
+    }
+}
+
+fn input_error(error: std::io::Error) -> Exit {
+    Exit::invalid_input(format!("standard input: {}", io_error_text(&error)))
+}
 
 /// The input and output of a program.
 pub struct Io {
@@ -22,7 +46,7 @@ impl Io {
     #[must_use]
     pub fn of_process() -> Io {
         Io {
-            input: Box::new(BufReader::new(std::io::stdin())),
+            input: Box::new(BufReader::with_capacity(64 << 10, std::io::stdin())),
             output: Box::new(std::io::stdout()),
             errors: Box::new(std::io::stderr()),
         }
@@ -56,22 +80,36 @@ impl Io {
     /// Windows editors, reads the whole input and converts it to UTF-8.
     pub fn decode_input(&mut self) -> Result<(), Exit> {
         let input = std::mem::replace(&mut self.input, Box::new(std::io::empty()));
-        self.input = net::decode_stream(input).map_err(|error| {
-            Exit::invalid_input(format!("standard input: {}", io_error_text(&error)))
-        })?;
+        self.input = net::decode_stream(input).map_err(input_error)?;
         Ok(())
+    }
+
+    /// Makes reads fail after more bytes than one request can have, for a command that keeps its input in memory.
+    pub fn limit_input(&mut self) {
+        let input = std::mem::replace(&mut self.input, Box::new(std::io::empty()));
+        self.input = Box::new(BufReader::new(LimitedInput(input.take(INPUT_BYTES_MAX.get() + 1))));
     }
 
     /// Reads the next line, without its newline. Returns `None` at the end of the input, or after a read error. The
     /// last line needs no newline.
     pub fn read_line(&mut self) -> Option<Vec<u8>> {
+        self.try_read_line().ok()?
+    }
+
+    /// Like [`Io::read_line`], but reports a read error.
+    pub fn try_read_line(&mut self) -> Result<Option<Vec<u8>>, Exit> {
         let mut line = Vec::new();
-        let read = self.input.read_until(b'\n', &mut line);
-        if !matches!(read, Ok(1..)) {
-            return None;
-        }
+        let read = self.input.read_until(b'\n', &mut line).map_err(input_error)?;
         line.pop_if(|last| *last == b'\n');
-        Some(line)
+        Ok((read > 0).then_some(line))
+    }
+
+    /// Reads the whole input, which must fit into a request.
+    pub fn read_all(&mut self) -> Result<Vec<u8>, Exit> {
+        self.limit_input();
+        let mut all = Vec::new();
+        self.input.read_to_end(&mut all).map_err(input_error)?;
+        Ok(all)
     }
 
     /// Reads a password that a script passes on standard input: one line, without the spaces around it.
@@ -156,6 +194,20 @@ fn restore_terminal() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_input_for_one_request_has_a_limit() {
+        let _limit = INPUT_BYTES_MAX.set(1 << 20);
+        let io = |bytes| Io {
+            input: Box::new(BufReader::new(std::io::repeat(0).take(bytes))),
+            ..Io::none()
+        };
+        assert_eq!(io(1 << 20).read_all().unwrap().len(), 1 << 20);
+        assert!(io(u64::MAX).read_all().unwrap_err().text.contains("more than 1 MiB"));
+        let mut endless = io(u64::MAX);
+        endless.limit_input();
+        assert!(endless.try_read_line().unwrap_err().text.contains("more than 1 MiB"));
+    }
     use std::io::{BufWriter, Cursor, Error, ErrorKind, Read};
 
     /// A stream whose other end reports this error.

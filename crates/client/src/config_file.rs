@@ -47,6 +47,7 @@ impl Config {
 }
 
 fn read(text: &str) -> std::result::Result<Config, String> {
+    net::check_yaml_limits(text)?;
     let documents = Yaml::load_from_str(text).map_err(|error| error.to_string())?;
     let entries = match documents.first() {
         None => None,

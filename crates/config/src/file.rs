@@ -106,6 +106,7 @@ pub fn parse(text: &str, path: &str) -> Result<RawSettings, FlagError> {
         let cause = cause.unwrap_or_default();
         FlagError::File(format!("error converting YAML to JSON: yaml: {path}: {reason}{cause}"))
     };
+    net::check_yaml_limits(text).map_err(|reason| syntax_error(&reason))?;
     let mut loader = YamlLoader::<Yaml<'_>>::default();
     // Keep scalars as text, so that `scalar` can assign their YAML 1.1 types.
     loader.early_parse(false);

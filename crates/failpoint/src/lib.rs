@@ -74,6 +74,22 @@ pub fn is_raft_delayed() -> bool {
     }
 }
 
+/// Returns true if a failpoint has an action.
+#[inline(always)]
+#[allow(clippy::inline_always, reason = "there must be nothing left of it")]
+#[must_use]
+pub fn is_enabled(name: &'static str) -> bool {
+    #[cfg(feature = "on")]
+    {
+        points::is_enabled(name)
+    }
+    #[cfg(not(feature = "on"))]
+    {
+        let _ = name;
+        false
+    }
+}
+
 /// Runs the action of a failpoint, if it is enabled: sleeps, panics or prints. Ignores the action `return`.
 #[inline(always)]
 #[allow(clippy::inline_always, reason = "there must be nothing left of it")]

@@ -128,6 +128,10 @@ pub(crate) fn status(name: &str) -> Result<(String, u64), String> {
     found.ok_or_else(|| "failpoint: failpoint is disabled".to_owned())
 }
 
+pub(crate) fn is_enabled(name: &str) -> bool {
+    WAS_EVER_ENABLED.load(Ordering::Relaxed) && lock_enabled().contains_key(name)
+}
+
 /// Runs the action of a failpoint. Returns the text of an injected error, if any.
 pub(crate) fn eval(name: &str) -> Option<String> {
     debug_assert!(find(name).is_ok(), "the failpoint {name} is missing from `NAMES`");

@@ -48,6 +48,7 @@ pub struct Expiry {
     /// The timers for the next checkpoint of each lease.
     checkpoint_timers: Timers,
     next_check: Option<pauses::NextCheck>,
+    removals: u64,
 }
 
 /// Options for checkpoints.
@@ -168,6 +169,7 @@ impl Expiry {
             timers: Timers::new(),
             checkpoint_timers: Timers::new(),
             next_check: None,
+            removals: 0,
         }
     }
 
@@ -175,6 +177,7 @@ impl Expiry {
     /// receive no snapshots.
     pub fn load(&mut self, leases: impl IntoIterator<Item = Lease>) {
         self.demote();
+        self.removals += 1;
         self.leases.clear();
         self.leases.extend(leases.into_iter().map(|lease| (lease.id, LeaseState::new(&lease))));
     }
@@ -193,8 +196,15 @@ impl Expiry {
 
     /// Removes a revoked lease. Unknown ids are ignored.
     pub fn revoke(&mut self, id: i64) {
+        self.removals += 1;
         self.leases.remove(&id);
         self.remove_outdated_timers();
+    }
+
+    /// Returns a number that increases whenever a lease may have been removed.
+    #[must_use]
+    pub fn removals(&self) -> u64 {
+        self.removals
     }
 
     /// Records that a checkpoint was applied. `remaining_ttl` is in seconds if positive, a term checkpoint if negative,

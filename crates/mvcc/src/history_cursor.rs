@@ -3,26 +3,31 @@
 //! The index is ordered by key, so finding the next changes of a range visits all its keys that have changed since. A cursor
 //! uses one such visit to plan many batches, and then looks up only the planned keys. A plan has keys and revisions, but no
 //! locations, so it stays valid after a compaction, and if a snapshot replaces the store.
+//!
+//! Cursors that read the same changes share their plans, also if they are at different revisions. Such plans do not overlap.
 
 use crate::index::KeyRange;
-use crate::past_changes::{PastChange, PastChanges};
+use crate::past_changes::{ChangeKinds, PastChange, PastChanges};
 use crate::read::Read as _;
 use crate::{Result, View};
 use bytes::Bytes;
-use std::collections::VecDeque;
+use std::ops::{Range, RangeInclusive};
+use std::sync::{Arc, Weak};
 
-/// The plans of all cursors have about one change for this many visited keys. So their memory is a small part of the index,
-/// and the cost of a change does not depend on the length of the history.
+/// A plan has at most one change for this many visited keys. So the cost of a change does not depend on the length of the
+/// history.
 const VISITED_KEYS_PER_CHANGE: usize = 8;
 
-/// Up to this number of cursors, each keeps at least one batch as its plan, because its reader may use only a part of it.
-const FEW_CURSORS: usize = 64;
+/// Up to this number of plans, a cursor keeps at least one batch as its plan, because its reader may use only a part of it.
+const FEW_PLANS: usize = 64;
 
 /// The size after which a batch gets no further transaction. A transaction is never divided, so a batch can exceed it.
 #[derive(Clone, Copy, Debug)]
-struct BatchSize {
-    changes: usize,
-    bytes: u64,
+pub struct BatchSize {
+    /// The number of changes, which must be above 0.
+    pub changes: usize,
+    /// The bytes of their records, including the previous ones.
+    pub bytes: u64,
 }
 
 impl BatchSize {
@@ -53,95 +58,133 @@ fn record_bytes(change: &PastChange) -> u64 {
     u64::from(change.location.len) + change.previous.map_or(0, |previous| u64::from(previous.len))
 }
 
+/// The changes that a cursor reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Selection {
+    /// The first key.
+    pub key: Bytes,
+    /// The end of the keys, as in a request.
+    pub range_end: Bytes,
+    /// Puts, deletions, or both.
+    pub kinds: ChangeKinds,
+}
+
 #[derive(Debug)]
 struct PlannedChange {
     main: i64,
-    key: Bytes,
+    /// The position of its key in [`Plan::keys`].
+    key: Range<usize>,
     bytes: u64,
 }
 
-/// The progress of one reader. It must always request the same range, and its revisions must not decrease.
-#[derive(Debug, Default)]
-pub struct HistoryCursor {
+/// All changes of a selection between two revisions.
+#[derive(Debug)]
+struct Plan {
+    selection: Selection,
+    revisions: RangeInclusive<i64>,
     /// In the order of the revisions.
-    planned: VecDeque<PlannedChange>,
-    /// The revision up to which the plan is complete.
-    planned_to: i64,
+    changes: Vec<PlannedChange>,
+    keys: Vec<u8>,
+    /// The number of keys in the visit that has found the changes.
+    visited_keys: usize,
+}
+
+impl Plan {
+    fn new(cursor: &HistoryCursor, revisions: RangeInclusive<i64>, changes: &[PastChange]) -> Self {
+        let mut keys = Vec::with_capacity(changes.iter().map(|change| change.key.len()).sum());
+        let changes = Vec::from_iter(changes.iter().map(|change| {
+            let start = keys.len();
+            keys.extend_from_slice(&change.key);
+            let (main, bytes) = (change.revision.main, record_bytes(change));
+            PlannedChange { main, key: start..keys.len(), bytes }
+        }));
+        let (selection, visited_keys) = (cursor.selection.clone(), cursor.visited_keys);
+        Self { selection, revisions, changes, keys, visited_keys }
+    }
+
+    /// Reads the batch that starts at `from`, which must be one of the plan's revisions.
+    fn read(&self, view: &View, (from, to): (i64, i64), size: BatchSize) -> Result<PastChanges> {
+        let rest = &self.changes[self.changes.partition_point(|change| change.main < from)..];
+        // Only a few large values fit into a batch. Lookups for more changes would cost more than reading these values.
+        let next = size.next_revision(rest.iter().map(|change| (change.main, change.bytes)));
+        let last = next.map_or(*self.revisions.end(), |next| next - 1).min(to);
+        let batch = rest.iter().take_while(|change| change.main <= last);
+        let mut keys = Vec::from_iter(batch.map(|change| &self.keys[change.key.clone()]));
+        keys.sort_unstable();
+        keys.dedup();
+        let changes = view.history_of_keys(&keys, self.selection.kinds, (from, last))?;
+        Ok(PastChanges { changes, next: (last < to).then_some(last + 1) })
+    }
+}
+
+/// The plans that the cursors of one store use now.
+#[derive(Debug, Default)]
+pub struct HistoryPlans(Vec<Weak<Plan>>);
+
+impl HistoryPlans {
+    /// Returns the first plan for a selection that ends at `from` or later.
+    fn next(&mut self, selection: &Selection, from: i64) -> Option<Arc<Plan>> {
+        self.0.retain(|plan| plan.strong_count() > 0);
+        let plans = self.0.iter().filter_map(Weak::upgrade);
+        plans
+            .filter(|plan| *plan.revisions.end() >= from && plan.selection == *selection)
+            .min_by_key(|plan| *plan.revisions.start())
+    }
+}
+
+/// The progress of one reader.
+#[derive(Debug)]
+pub struct HistoryCursor {
+    selection: Selection,
+    plan: Option<Arc<Plan>>,
     /// The number of keys in the last visit.
     visited_keys: usize,
 }
 
 impl HistoryCursor {
-    /// Returns true if the cursor has planned changes in memory.
+    /// Creates a cursor without a plan.
     #[must_use]
-    pub fn has_plan(&self) -> bool {
-        !self.planned.is_empty()
+    pub fn new(selection: Selection) -> Self {
+        Self { selection, plan: None, visited_keys: 0 }
     }
 
-    /// Like [`View::history`], with a `limit` above 0, but a batch can be shorter. `cursors` is the number of cursors that
-    /// have or need a plan.
+    /// Like [`View::history`], but a batch can be shorter than `size`, and even empty.
     ///
     /// # Errors
     /// As [`View::history`].
     pub fn read(
         &mut self,
         view: &View,
-        range: KeyRange<'_>,
         (from, to): (i64, i64),
-        limit: usize,
-        cursors: usize,
+        size: BatchSize,
+        plans: &mut HistoryPlans,
     ) -> Result<PastChanges> {
-        self.read_within(view, range, (from, to), limit, u64::MAX, cursors)
-    }
-
-    /// Like [`Self::read`]. A batch also ends with the transaction whose records, including the previous ones, make it exceed
-    /// `bytes_max`.
-    ///
-    /// # Errors
-    /// As [`View::history`].
-    pub fn read_within(
-        &mut self,
-        view: &View,
-        range: KeyRange<'_>,
-        (from, to): (i64, i64),
-        limit: usize,
-        bytes_max: u64,
-        cursors: usize,
-    ) -> Result<PastChanges> {
-        let size = BatchSize { changes: limit, bytes: bytes_max };
-        while self.planned.pop_front_if(|change| change.main < from).is_some() {}
-        if self.planned.is_empty() {
-            let planned_max = self.visited_keys / VISITED_KEYS_PER_CHANGE / cursors.max(1);
-            let past;
-            (past, self.visited_keys) =
-                view.visit_history(range, from, to, planned_max.max(limit))?;
-            if (planned_max <= limit && cursors > FEW_CURSORS) || past.changes.is_empty() {
-                self.planned = VecDeque::new();
-                return Ok(size.truncate(past));
+        let (selection, to) = (&self.selection, to.min(view.revision()));
+        let own = self.plan.take().filter(|plan| plan.revisions.contains(&from));
+        let unplanned_to = match own.or_else(|| plans.next(selection, from)) {
+            Some(plan) if plan.revisions.contains(&from) => {
+                self.visited_keys = self.visited_keys.max(plan.visited_keys);
+                return self.plan.insert(plan).read(view, (from, to), size);
             }
-            self.planned_to = past.next.map_or(to.min(view.revision()), |next| next - 1);
-            self.planned = past
-                .changes
-                .iter()
-                .map(|change| PlannedChange {
-                    main: change.revision.main,
-                    key: change.key.clone(),
-                    bytes: record_bytes(change),
-                })
-                .collect();
-            if planned_max <= limit {
-                return Ok(size.truncate(past));
-            }
+            Some(later) => to.min(later.revisions.start() - 1),
+            None => to,
+        };
+        // All plans together have about as many changes as the index has keys, so they need less memory than it.
+        let share = usize::try_from(view.scope().index.len()).unwrap_or(0) / (plans.0.len() + 1);
+        let planned_max = (self.visited_keys / VISITED_KEYS_PER_CHANGE).min(share);
+        let (range, limit) =
+            (KeyRange::new(&selection.key, &selection.range_end), planned_max.max(size.changes));
+        let mut past;
+        (past, self.visited_keys) =
+            view.visit_history(range, selection.kinds, (from, unplanned_to), limit)?;
+        let last = past.next.map_or(unplanned_to, |next| next - 1);
+        past.next = (last < to).then_some(last + 1);
+        if !past.changes.is_empty() && (planned_max > size.changes || plans.0.len() < FEW_PLANS) {
+            let plan = Arc::new(Plan::new(self, from..=last, &past.changes));
+            plans.0.push(Arc::downgrade(&plan));
+            self.plan = Some(plan);
         }
-        // Only a few large values fit into a batch. Lookups for `limit` changes would cost more than reading these values.
-        let sizes = self.planned.iter().map(|change| (change.main, change.bytes));
-        let last = size.next_revision(sizes).map_or(self.planned_to, |next| next - 1);
-        let batch = self.planned.iter().take_while(|change| change.main <= last);
-        let mut keys: Vec<&[u8]> = batch.map(|change| &change.key[..]).collect();
-        keys.sort_unstable();
-        keys.dedup();
-        let changes = view.history_of_keys(&keys, from, last)?;
-        Ok(PastChanges { changes, next: (last < to.min(view.revision())).then_some(last + 1) })
+        Ok(size.truncate(past))
     }
 }
 
@@ -150,7 +193,44 @@ mod tests {
     use super::*;
     use crate::Error;
     use crate::testing::Member;
-    use std::sync::Arc;
+
+    const TEN: BatchSize = BatchSize { changes: 10, bytes: u64::MAX };
+
+    /// Returns a cursor for all changes from a key on.
+    fn cursor(first: &str) -> HistoryCursor {
+        let (key, range_end) = (first.to_owned().into(), "\0".into());
+        HistoryCursor::new(Selection { key, range_end, kinds: ChangeKinds::ALL })
+    }
+
+    #[test]
+    fn cursors_at_different_revisions_share_their_plans() {
+        let mut member = Member::new();
+        for number in 0..4000 {
+            member.put(&format!("key{}", number * 37 % 4000), "");
+        }
+        let (view, mut plans) = (member.mvcc.views().latest(), HistoryPlans::default());
+        let to = view.revision();
+        let starts = (0..70).map(|number| 2 + number * number * 53 % 3000);
+        let mut readers =
+            Vec::from_iter(starts.map(|start| (cursor(""), start, Some(start), Vec::new())));
+        let mut visits = 0;
+        while readers.iter().any(|(_, _, next, _)| next.is_some()) {
+            for (cursor, _, next, changes) in &mut readers {
+                let Some(from) = *next else { continue };
+                let known = plans.next(&cursor.selection, from);
+                visits += u32::from(known.is_none_or(|plan| !plan.revisions.contains(&from)));
+                let past = cursor.read(&view, (from, to), TEN, &mut plans).unwrap();
+                changes.extend(past.changes);
+                *next = past.next;
+                let planned = plans.0.iter().filter_map(Weak::upgrade);
+                assert!(planned.map(|plan| plan.changes.len()).sum::<usize>() <= 4000);
+            }
+        }
+        assert!(visits < 70 * 10, "{visits} visits");
+        for (_, start, _, changes) in readers {
+            assert_eq!(changes, view.history(KeyRange::ALL, start, to, 0).unwrap().changes);
+        }
+    }
 
     #[test]
     fn a_batch_ends_when_it_exceeds_its_bytes() {
@@ -161,20 +241,26 @@ mod tests {
         let (view, range) = (member.mvcc.views().latest(), KeyRange::ALL);
         let (to, bytes_max) = (view.revision(), 3000);
         let bytes = |changes: &[PastChange]| changes.iter().map(record_bytes).sum::<u64>();
-        // A plan has several batches of the full `limit`, only one, or none.
-        for (limit, cursors) in [(30, 1), (100, 1), (100, FEW_CURSORS + 1)] {
-            let (mut cursor, mut next, mut all) = (HistoryCursor::default(), Some(2), Vec::new());
+        // A plan has several batches, only one, or none, because there are too many others.
+        for (changes, others) in [(30, 0), (100, 0), (100, FEW_PLANS)] {
+            let size = BatchSize { changes, bytes: bytes_max };
+            let mut plans = HistoryPlans::default();
+            let mut others = Vec::from_iter((0..others).map(|other| cursor(&format!("a{other}"))));
+            for other in &mut others {
+                other.read(&view, (2, to), size, &mut plans).unwrap();
+            }
+            let (mut cursor, mut next, mut all) = (cursor(""), Some(2), Vec::new());
             while let Some(from) = next {
-                let past = cursor
-                    .read_within(&view, range, (from, to), limit, bytes_max, cursors)
-                    .unwrap();
+                let past = cursor.read(&view, (from, to), size, &mut plans).unwrap();
+                assert_eq!(cursor.plan.is_some(), others.is_empty());
                 let (_, before_last) = past.changes.split_last().unwrap();
                 assert!(
                     bytes(before_last) <= bytes_max,
                     "{} changes from {from}",
                     past.changes.len()
                 );
-                let ends_plan = past.next.is_none_or(|next| next == cursor.planned_to + 1);
+                let plan_end = cursor.plan.as_ref().map(|plan| plan.revisions.end() + 1);
+                let ends_plan = past.next.is_none() || past.next == plan_end;
                 assert!(bytes(&past.changes) > bytes_max || ends_plan, "a short batch from {from}");
                 next = past.next;
                 all.extend(past.changes);
@@ -206,11 +292,14 @@ mod tests {
         let (view, range) = (views.latest(), KeyRange::From(b"b"));
         let to = view.revision() - 10;
         let (mut cursor, mut next, mut changes, mut visits) =
-            (HistoryCursor::default(), Some(20), Vec::new(), 0);
+            (cursor("b"), Some(20), Vec::new(), 0);
+        let plans = &mut HistoryPlans::default();
         while let Some(from) = next {
-            visits += u32::from(cursor.planned.back().is_none_or(|change| change.main < from));
-            let past = cursor.read(&view, range, (from, to), 10, 1).unwrap();
-            assert!(past.changes.len() <= 11 && cursor.planned.len() <= 6000 / 8);
+            let plan = cursor.plan.as_ref();
+            visits += u32::from(plan.is_none_or(|plan| !plan.revisions.contains(&from)));
+            let past = cursor.read(&view, (from, to), TEN, plans).unwrap();
+            let planned = cursor.plan.as_ref().map_or(0, |plan| plan.changes.len());
+            assert!(past.changes.len() <= 11 && planned <= 6000 / 8);
             // A reader can use only a part of a batch, or nothing.
             next = if rng.one_in(3) { Some(from + rng.below(2)) } else { past.next };
             changes.extend(
@@ -222,15 +311,20 @@ mod tests {
         assert_eq!(changes, view.history(range, 20, to, 0).unwrap().changes);
         assert!(visits < 50, "{visits} visits for {} changes", changes.len());
 
-        let mut cursor = HistoryCursor::default();
+        let kinds = ChangeKinds { puts: false, deletions: true };
+        let mut deletions = HistoryCursor::new(Selection { kinds, ..cursor.selection.clone() });
+        changes.retain(|change| change.tombstone);
+        let past = deletions.read(&view, (20, to), TEN, plans).unwrap();
+        assert!(past.changes.len() >= 10 && changes.starts_with(&past.changes));
+
         for from in [20, 21] {
-            cursor.read(&view, range, (from, to), 10, 1).unwrap();
+            cursor.read(&view, (from, to), TEN, plans).unwrap();
         }
         mvcc.compact(&mut store, 30).unwrap();
         store.commit(2, 1);
         mvcc.publish();
         assert!(matches!(
-            cursor.read(&views.latest(), range, (22, to), 10, 1),
+            cursor.read(&views.latest(), (22, to), TEN, plans),
             Err(Error::Compacted)
         ));
     }

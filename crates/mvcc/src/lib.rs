@@ -57,11 +57,11 @@ pub use explore::{
 };
 pub use gaps::{Gap, Gaps, Raise};
 pub use hash::KeyHash;
-pub use history_cursor::HistoryCursor;
+pub use history_cursor::{BatchSize, HistoryCursor, HistoryPlans, Selection};
 pub use index::{KeyRange, Space};
 pub use parts::DeferredRange;
 pub use parts::LocatedRange;
-pub use past_changes::{PastChange, PastChanges, PastHash};
+pub use past_changes::{ChangeKinds, PastChange, PastChanges, PastHash};
 pub use range::{RangeMemory, RangeOutcome, RangeQuery, RangeResult, Scope, SortOrder, SortTarget};
 pub use read::{Meta, Read};
 pub use restore::{RestoredMvcc, restore};

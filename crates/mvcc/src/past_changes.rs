@@ -38,6 +38,26 @@ pub struct PastChanges {
     pub next: Option<i64>,
 }
 
+/// The kinds of changes that a reader wants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ChangeKinds {
+    /// Whether it wants puts.
+    pub puts: bool,
+    /// Whether it wants deletions.
+    pub deletions: bool,
+}
+
+impl ChangeKinds {
+    /// Puts and deletions.
+    pub const ALL: Self = Self { puts: true, deletions: true };
+
+    /// Returns true if the reader wants a change, which is a deletion if `tombstone` is true.
+    #[must_use]
+    pub fn include(self, tombstone: bool) -> bool {
+        if tombstone { self.deletions } else { self.puts }
+    }
+}
+
 /// The hash of the changes in a range of revisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PastHash {
@@ -65,15 +85,15 @@ impl View {
         to: i64,
         limit: usize,
     ) -> Result<PastChanges> {
-        Ok(self.visit_history(range, from, to, limit)?.0)
+        Ok(self.visit_history(range, ChangeKinds::ALL, (from, to), limit)?.0)
     }
 
-    /// Like [`View::history`]. Also returns the number of visited keys.
+    /// Like [`View::history`], for some kinds of changes. Also returns the number of visited keys.
     pub(crate) fn visit_history(
         &self,
         range: KeyRange<'_>,
-        from: i64,
-        to: i64,
+        kinds: ChangeKinds,
+        (from, to): (i64, i64),
         limit: usize,
     ) -> Result<(PastChanges, usize)> {
         let Scope { index, revision, compact_revision, .. } = self.scope();
@@ -82,6 +102,7 @@ impl View {
         }
         let mut collector = FirstChanges {
             changes: Vec::new(),
+            kinds,
             to: to.min(revision),
             limit,
             shrink_above: limit.saturating_mul(2),
@@ -105,14 +126,15 @@ impl View {
     pub(crate) fn history_of_keys(
         &self,
         keys: &[&[u8]],
-        from: i64,
-        to: i64,
+        kinds: ChangeKinds,
+        (from, to): (i64, i64),
     ) -> Result<Vec<PastChange>> {
         let Scope { index, compact_revision, .. } = self.scope();
         if from < compact_revision {
             return Err(Error::Compacted);
         }
-        let mut collector = FirstChanges { changes: Vec::new(), to, limit: 0, shrink_above: 0 };
+        let mut collector =
+            FirstChanges { changes: Vec::new(), kinds, to, limit: 0, shrink_above: 0 };
         for (key, history) in keys.iter().filter_map(|key| Some((key, index.get(key)?))) {
             collector.add(key, history, from, compact_revision);
         }
@@ -124,6 +146,7 @@ impl View {
 /// Collects the changes with the lowest revisions, although the index is visited in the order of the keys.
 struct FirstChanges {
     changes: Vec<PastChange>,
+    kinds: ChangeKinds,
     /// Changes after this revision are not needed, because there are enough earlier ones.
     to: i64,
     /// The number of changes to keep, rounded up to a whole transaction. 0 means no limit.
@@ -145,7 +168,9 @@ impl FirstChanges {
         };
         let (mut shared_key, other_changes, to) = (None, self.changes.len(), self.to);
         let requested = history.since(from).take_while(|item| item.main() <= to);
-        for item in requested.filter(is_retained) {
+        let kinds = self.kinds;
+        for item in requested.filter(|item| kinds.include(item.is_tombstone())).filter(is_retained)
+        {
             let is_enough = self.limit > 0 && self.changes.len() - other_changes >= self.limit;
             if let Some(last) = self.changes.last().filter(|_| is_enough)
                 && last.revision.main < item.main()
@@ -193,8 +218,13 @@ mod tests {
     fn read(from: i64, to: i64, limit: usize) -> (Vec<i64>, i64) {
         let change = |main, sub| Item::put(Revision { main, sub }, 1, 1, Location::default());
         let items: Vec<_> = (1..=50).flat_map(|main| [change(main, 0), change(main, 3)]).collect();
-        let mut collector =
-            FirstChanges { changes: Vec::new(), to, limit, shrink_above: 2 * limit };
+        let mut collector = FirstChanges {
+            changes: Vec::new(),
+            kinds: ChangeKinds::ALL,
+            to,
+            limit,
+            shrink_above: 2 * limit,
+        };
         collector.add(b"key", History::new(&items, None), from, -1);
         (collector.changes.iter().map(|change| change.revision.main).collect(), collector.to)
     }
@@ -212,7 +242,13 @@ mod tests {
     #[test]
     fn changes_of_other_keys_do_not_count_for_the_limit_of_a_key() {
         let change = |main| Item::put(Revision { main, sub: 0 }, 1, 1, Location::default());
-        let mut collector = FirstChanges { changes: Vec::new(), to: 9, limit: 2, shrink_above: 4 };
+        let mut collector = FirstChanges {
+            changes: Vec::new(),
+            kinds: ChangeKinds::ALL,
+            to: 9,
+            limit: 2,
+            shrink_above: 4,
+        };
         for (key, mains) in [(b"a", [7, 8, 9]), (b"b", [4, 5, 6]), (b"c", [1, 2, 3])] {
             collector.add(key, History::new(&mains.map(change), None), 1, -1);
         }

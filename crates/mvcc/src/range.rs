@@ -5,7 +5,7 @@
 //! except the value and the lease. So filters, sorting and limits are applied before any record is read from the store,
 //! except when sorting by value.
 
-use crate::index::{Index, Item, KeyRange};
+use crate::index::{Direction, Index, Item, KeyRange};
 use crate::{Error, Gaps, Result};
 use backend::{KeyValue, LOCATED_RECORD_BYTES, Location};
 use bytes::Bytes;
@@ -76,12 +76,18 @@ impl RangeQuery {
         KeyRange::new(&self.key, &self.range_end)
     }
 
-    /// Returns true if the limit applies in the order of the keys, so that, without filters, only the first keys must
-    /// be visited. Compat: this is true for every sort target if the request has no sort direction; see
-    /// [`SortOrder::None`].
-    fn limits_in_key_order(&self) -> bool {
-        self.sort_order == SortOrder::None
-            || (self.sort_target == SortTarget::Key && self.sort_order == SortOrder::Ascend)
+    /// Returns true if the limit applies in the order of the visit, so that it can end after enough keys. Compat: without
+    /// filters, this is true for every sort target if the request has no sort direction; see [`SortOrder::None`].
+    fn limits_the_visit(&self) -> bool {
+        let is_unsorted = self.sort_order == SortOrder::None && !self.has_filters();
+        self.limit > 0 && (self.sorts_by_key() || is_unsorted)
+    }
+
+    fn direction(&self) -> Direction {
+        match (self.sort_target, self.sort_order) {
+            (SortTarget::Key, SortOrder::Descend) => Direction::Descending,
+            _ => Direction::Ascending,
+        }
     }
 
     pub(crate) fn sorts_by_key(&self) -> bool {
@@ -98,16 +104,16 @@ impl RangeQuery {
         filters.iter().any(|bound| *bound != 0)
     }
 
-    /// Returns true if a read visits all keys of the range in the index, and not only the first ones.
+    /// Returns true if a read can visit all keys of the range in the index, and not only the first ones.
     #[must_use]
     pub fn visits_all_keys(&self) -> bool {
-        !self.limits_in_key_order() || self.has_filters() || self.limit <= 0
+        !self.limits_the_visit() || self.has_filters()
     }
 
-    /// Returns the maximum number of keys to visit. Unless all keys must be visited, this is one more than the limit,
-    /// to find out if there are more.
-    fn visit_limit(&self) -> usize {
-        let limit = if self.visits_all_keys() { i64::MAX } else { self.limit.saturating_add(1) };
+    /// Returns the number of matches after which a visit ends. That is one more than the limit, to find out if there are
+    /// more.
+    fn matches_max(&self) -> usize {
+        let limit = if self.limits_the_visit() { self.limit.saturating_add(1) } else { i64::MAX };
         usize::try_from(limit).unwrap_or(usize::MAX)
     }
 
@@ -204,8 +210,8 @@ impl Scope<'_> {
 struct Matches {
     /// The keys that passed the filters. The list is incomplete if `hit_bytes` exceeds the memory limit.
     hits: Vec<Hit>,
-    /// Number of visited keys, including those that the filters excluded. It is at most `RangeQuery::visit_limit`.
-    visited: usize,
+    /// Number of keys in the range, regardless of limit and filters.
+    count: i64,
     /// Number of keys that passed the filters.
     passed: u64,
     /// Size in memory of the [`Hit`]s of all keys that passed, including records that are built from the index.
@@ -250,9 +256,8 @@ pub(crate) fn range(
         result.count = scope.index.count(query.keys(), at);
         return Ok(RangeOutcome::Complete(result));
     }
-    let visit_limit = query.visit_limit();
-    let mut matches = find(scope.index, query, at, visit_limit, memory_max);
-    result.count = count(scope, query, at, matches.visited);
+    let mut matches = find(scope.index, query, at, memory_max);
+    result.count = matches.count;
     let by_value = query.sort_target == SortTarget::Value;
     let complete_bytes = matches.hit_bytes + matches.record_bytes;
     if matches.hit_bytes > memory_max || (by_value && complete_bytes > memory_max) {
@@ -285,21 +290,13 @@ pub(crate) fn range(
 pub(crate) fn locate(scope: Scope<'_>, query: &RangeQuery) -> Result<(Vec<Location>, RangeResult)> {
     debug_assert!(query.can_be_read_in_parts(), "the query must be readable in parts");
     let at = scope.resolve_for(query.revision, Some(query.keys()))?;
-    let (index, visit_limit) = (scope.index, query.visit_limit());
     let (mut locations, mut items) = (Vec::new(), Vec::new());
-    let visited = match query.sorts_by_key() {
-        true => {
-            visit_matches(index, query, at, visit_limit, |_, item| locations.push(item.location()))
-        }
-        false => visit_matches(index, query, at, visit_limit, |_, item| items.push(*item)),
+    let count = match query.sorts_by_key() {
+        true => visit_matches(scope.index, query, at, |_, item| locations.push(item.location())),
+        false => visit_matches(scope.index, query, at, |_, item| items.push(*item)),
     };
     let more = match query.sorts_by_key() {
-        true => {
-            if query.sort_order == SortOrder::Descend {
-                locations.reverse();
-            }
-            apply_limit(&mut locations, query)
-        }
+        true => apply_limit(&mut locations, query),
         false => {
             sort_by_item(&mut items, query, |item| item);
             let more = apply_limit(&mut items, query);
@@ -307,17 +304,7 @@ pub(crate) fn locate(scope: Scope<'_>, query: &RangeQuery) -> Result<(Vec<Locati
             more
         }
     };
-    let count = count(scope, query, at, visited);
     Ok((locations, RangeResult { records: Vec::new(), count, more, revision: scope.revision }))
-}
-
-/// Returns the number of keys in the range at revision `at`. If the search ended before the visit limit, it has visited
-/// all keys, and the index need not count them again.
-fn count(scope: Scope<'_>, query: &RangeQuery, at: i64, visited: usize) -> i64 {
-    match visited < query.visit_limit() {
-        true => i64::try_from(visited).expect("counts fit into 63 bits"),
-        false => scope.index.count(query.keys(), at),
-    }
 }
 
 /// Applies the limit. Returns true if it excluded some keys.
@@ -328,12 +315,12 @@ fn apply_limit<T>(hits: &mut Vec<T>, query: &RangeQuery) -> bool {
     more
 }
 
-/// Visits up to `limit` keys at revision `at`, and collects those that pass the filters. Once the hits need more than
+/// Visits the keys at revision `at`, and collects those that pass the filters. Once the hits need more than
 /// `memory_max` bytes, further keys are only added to the counters.
-fn find(index: &Index, query: &RangeQuery, at: i64, limit: usize, memory_max: u64) -> Matches {
+fn find(index: &Index, query: &RangeQuery, at: i64, memory_max: u64) -> Matches {
     let mut matches = Matches::default();
     let from_index = query.is_from_index();
-    matches.visited = visit_matches(index, query, at, limit, |key, item| {
+    matches.count = visit_matches(index, query, at, |key, item| {
         let record = if from_index { key_value(key, item).encode() } else { Vec::new() };
         let record_bytes = if from_index { 0 } else { u64::from(item.location().len) };
         matches.passed += 1;
@@ -347,26 +334,27 @@ fn find(index: &Index, query: &RangeQuery, at: i64, limit: usize, memory_max: u6
     matches
 }
 
-/// Visits the first `limit` keys that exist at revision `at`, and passes those that match the filters to `take`.
-/// Returns the number of visited keys. If it is below `limit`, there are no more keys.
+/// Passes the keys that exist at revision `at` and match the filters to `take`, as far as the limit needs them. Returns the
+/// number of keys in the range, regardless of limit and filters.
 fn visit_matches(
     index: &Index,
     query: &RangeQuery,
     at: i64,
-    limit: usize,
     mut take: impl FnMut(&[u8], &Item),
-) -> usize {
-    let mut visited = 0;
-    // `visit` can skip keys that have not changed since a given revision. The argument 0 turns this off.
-    let _ = index.visit(query.keys(), 0, |key, history| {
-        let Some(item) = history.at(at) else { return ControlFlow::Continue(()) };
+) -> i64 {
+    let (mut visited, mut remaining) = (0, query.matches_max());
+    // A key is not put before it is created.
+    let since = query.min_mod_revision.max(query.min_create_revision);
+    let visit = index.visit_at(query.keys(), (since, at), query.direction(), |key, item| {
         visited += 1;
         if query.passes_filters(item) {
             take(key, item);
+            remaining -= 1;
         }
-        if visited < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        if remaining > 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
-    visited
+    let has_visited_all = visit.is_continue() && since <= 0;
+    if has_visited_all { visited } else { index.count(query.keys(), at) }
 }
 
 /// Returns the fields of a record that the index contains.
@@ -395,19 +383,13 @@ fn parse(hit: &Hit) -> Result<KeyValue<'_>> {
     KeyValue::parse(&hit.record).ok_or(Error::BadRecord { location })
 }
 
-/// Sorts by the key or by a field of the index item. `hits` must be in the order of their keys.
+/// Sorts by a field of the index item. `hits` must be in the order of the visit, which is already right for a sort by key.
 fn sort_by_item<T>(hits: &mut [T], query: &RangeQuery, item: impl Fn(&T) -> &Item) {
     let field: fn(&Item) -> i64 = match query.sort_target {
         SortTarget::Version => Item::version,
         SortTarget::Create => Item::create_revision,
         SortTarget::Mod => Item::main,
-        SortTarget::Key | SortTarget::Value => {
-            // No two keys are equal, so reversing the hits gives the same result as a descending sort.
-            if query.sort_order == SortOrder::Descend {
-                hits.reverse();
-            }
-            return;
-        }
+        SortTarget::Key | SortTarget::Value => return,
     };
     // `go::sort` is Go's unstable sort, so records with equal fields end up in the same order as in etcd.
     let field = |hit: &T| field(item(hit));

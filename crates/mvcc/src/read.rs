@@ -1,6 +1,6 @@
 //! The trait [`Read`], with the reads that views and transactions have in common.
 
-use crate::index::KeyRange;
+use crate::index::{Direction, KeyRange};
 use crate::range::{self, RangeOutcome, RangeQuery, RangeResult, Scope};
 use crate::{Error, Result};
 use backend::{KeyValue, Location};
@@ -99,24 +99,24 @@ pub trait Read {
         let scope = self.scope();
         let (mut result, mut locations, mut bytes) = (Ok(None), Vec::new(), 0);
         // Revision 0 includes all keys, regardless of when they last changed.
-        let _ = scope.index.visit(range, 0, |key, history| {
-            let Some(item) = history.at(scope.revision) else { return ControlFlow::Continue(()) };
-            if needs_records {
-                locations.push(item.location());
-                bytes += u64::from(item.location().len);
-                if bytes < COMPARED_RECORDS_BYTES.get() {
-                    return ControlFlow::Continue(());
+        let _ =
+            scope.index.visit_at(range, (0, scope.revision), Direction::Ascending, |key, item| {
+                if needs_records {
+                    locations.push(item.location());
+                    bytes += u64::from(item.location().len);
+                    if bytes < COMPARED_RECORDS_BYTES.get() {
+                        return ControlFlow::Continue(());
+                    }
+                    result = self.all_records(&locations, &holds).map(Some);
+                    (locations, bytes) = (Vec::new(), 0);
+                } else {
+                    result = Ok(Some(holds(&range::key_value(key, item))));
                 }
-                result = self.all_records(&locations, &holds).map(Some);
-                (locations, bytes) = (Vec::new(), 0);
-            } else {
-                result = Ok(Some(holds(&range::key_value(key, item))));
-            }
-            match result {
-                Ok(Some(true)) => ControlFlow::Continue(()),
-                _ => ControlFlow::Break(()),
-            }
-        });
+                match result {
+                    Ok(Some(true)) => ControlFlow::Continue(()),
+                    _ => ControlFlow::Break(()),
+                }
+            });
         if locations.is_empty() { result } else { self.all_records(&locations, &holds).map(Some) }
     }
 

@@ -45,6 +45,8 @@ mod stream;
 mod text;
 mod trust;
 mod verify;
+#[cfg(feature = "yaml")]
+mod yaml;
 
 pub use acceptor::Acceptor;
 pub use address::{Address, AddressError, Endpoint, redact_credentials};
@@ -68,3 +70,5 @@ pub use stream::{ClientCertificate, Stream};
 pub use text::{decode_stream, decode_text, decode_text_lossy};
 // Returns true if a certificate chain is accepted. It is exported only for the fuzz tests (`tests/fuzz`).
 pub use verify::is_accepted;
+#[cfg(feature = "yaml")]
+pub use yaml::check_yaml_limits;

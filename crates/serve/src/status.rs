@@ -88,6 +88,15 @@ pub(crate) fn malformed() -> Status {
     Status::new(Code::Internal, text)
 }
 
+/// Like [`malformed`], but names the limit if a transaction is nested too deeply.
+pub(crate) fn undecodable(error: &prost::DecodeError) -> Status {
+    if !apply::is_too_deep(error) {
+        return malformed();
+    }
+    let text = "the transaction is nested more than 49 levels deep: split it, or use fewer levels";
+    Status::new(Code::InvalidArgument, text)
+}
+
 /// Returns grpc-go's error for an undecodable message in a streaming call.
 pub(crate) fn malformed_on_stream() -> Status {
     let text = "grpc: failed to unmarshal the received message: proto: cannot parse invalid wire-format data";

@@ -33,14 +33,16 @@ use wal::Wal;
 type Run = fn(&Path) -> u64;
 
 /// All paths, with their names in the budget file.
-pub const PATHS: [(&str, Run); 19] = [
+pub const PATHS: [(&str, Run); 21] = [
     ("raft-step", raft_step),
     ("wal-append", wal_append),
     ("index-put", index_put),
     ("index-range", index_range),
+    ("index-old-pages", index_old_pages),
     ("mvcc-put", mvcc_put),
     ("watch-notify", watch_notify),
     ("watch-catch-up", watch_catch_up),
+    ("watch-catch-up-many", watch_catch_up_many),
     ("usage", usage),
     ("audit-put", audit_put),
     ("three-members", three_members),
@@ -162,6 +164,21 @@ fn index_range(_: &Path) -> u64 {
     count
 }
 
+/// Counts the rest of a list for each of its pages of 100 keys, at a revision after which a tenth of the keys have changed.
+fn index_old_pages(_: &Path) -> u64 {
+    let mut index = Index::default();
+    for (main, number) in (1..).zip(shuffled().into_iter().chain((0..KEYS).step_by(10))) {
+        index.push(&key(number), item(main));
+    }
+    measured(&mut || {
+        for first in (0..KEYS).step_by(100) {
+            let rest = index.count(KeyRange::From(&key(first)), KEYS.cast_signed());
+            assert_eq!(rest.cast_unsigned(), KEYS - first, "all later keys are counted");
+        }
+    });
+    KEYS
+}
+
 /// Puts 256 bytes to existing keys. Each batch of ten puts is committed and published together.
 fn mvcc_put(folder: &Path) -> u64 {
     const PUTS: usize = 5000;
@@ -208,6 +225,15 @@ fn watch_notify(folder: &Path) -> u64 {
 
 /// Sends the past events of a prefix, with their previous values, to a watcher that lags by one update of each key.
 fn watch_catch_up(folder: &Path) -> u64 {
+    catch_up(folder, 1)
+}
+
+/// The same for 70 watchers, which start at different revisions.
+fn watch_catch_up_many(folder: &Path) -> u64 {
+    catch_up(folder, 70)
+}
+
+fn catch_up(folder: &Path, watchers: u64) -> u64 {
     let mut keys = Keys::open(folder);
     for number in (0..KEYS).chain(shuffled()) {
         keys.put(number);
@@ -227,11 +253,15 @@ fn watch_catch_up(folder: &Path) -> u64 {
         ..WatchOptions::default()
     };
     let (mut stage, events) = (WatchStage::new(view.revision()), Arc::<AtomicU64>::default());
-    stage.open(0, Box::new(EventCounter(Arc::clone(&events))));
-    stage.create(0, options);
+    for number in 0..watchers {
+        let start_revision = options.start_revision + number.cast_signed();
+        stage.open(number, Box::new(EventCounter(Arc::clone(&events))));
+        stage.create(number, WatchOptions { start_revision, ..options.clone() });
+    }
     measured(&mut || stage.catch_up(&view));
-    assert_eq!(events.load(Ordering::Relaxed), KEYS, "the watcher has received all events");
-    KEYS
+    let expected = (0..watchers).map(|number| KEYS - number).sum();
+    assert_eq!(events.load(Ordering::Relaxed), expected, "the watchers have received all events");
+    expected
 }
 
 /// Counts reads by client, prefix and user. The prefix changes with each read, which is the most expensive case.

@@ -225,6 +225,11 @@ fn core(scale: f64) -> Vec<Step> {
 /// Returns the steps with more faults and more data than the tests of `clusters` have.
 fn endurance() -> Vec<Step> {
     vec![
+        Step::with_server(
+            "growth",
+            "the cost of every operation is measured beside etcd, at two sizes",
+        )
+        .run(r#"cargo xtask bench growth --runs 1 --ours "$QUORATE_BIN""#),
         Step::with_server("rights", "every form of request is permitted or rejected as in etcd")
             .run("./test -p quorate-differential rights::"),
         Step::with_server(

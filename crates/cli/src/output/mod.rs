@@ -140,9 +140,9 @@ impl TextOutput {
     /// Writes a key or value on a line of its own. With `hex`, each byte is written as `\xNN`.
     pub fn bytes(&mut self, bytes: &[u8]) {
         if self.hex {
-            for byte in bytes {
-                self.part(format_args!("\\x{byte:02x}"));
-            }
+            let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
+            let escaped = |byte: &u8| [b'\\', b'x', digit(byte >> 4), digit(byte & 15)];
+            self.text.extend(bytes.iter().flat_map(escaped));
         } else {
             self.text.extend(bytes);
         }

@@ -15,6 +15,7 @@
 //!
 //! The task runs while the client has watches.
 
+use super::entry::{Entry, take_last_revision};
 use super::progress::{ProgressFilter, ProgressRequests, server_version};
 use super::queue::{Command, Commands, Push, Reader, ResponseQueue};
 use super::watcher::Watcher;
@@ -26,15 +27,14 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
-use api::mvccpb::Event;
 use api::version::{drops_compacted_deletion, has_early_progress};
 use net::boxed;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
@@ -85,45 +85,6 @@ impl Hub {
         }
         self.caller.with_timeout(poll_fn(|cx| reader.poll_started(cx))).await?;
         Ok(Watcher::new(reader))
-    }
-}
-
-/// A watch in the background task.
-#[derive(Debug)]
-struct Entry {
-    /// The request that continues the watch after the events in the queue.
-    request: WatchCreateRequest,
-    queue: ResponseQueue,
-    /// The id at the server. It is set when the watch is requested, before the server confirms it. `None` if the watch
-    /// was not requested on the current stream, or was canceled since.
-    server_id: Option<i64>,
-    /// The state between two fragments, a pair of:
-    /// - The events of the last revision received so far. The next fragment can contain more events of that revision.
-    /// - The encoded size, in bytes, of the fragments that do not count toward the queue's size limit yet.
-    fragments: Option<(WatchResponse, usize)>,
-    /// Whether the watch was canceled at the server because its queue is full. `Command::Resume` requests it again.
-    paused: bool,
-    /// Whether the reader has all changes before the start of `request`, and so relies on getting all later ones.
-    is_continued: bool,
-    /// Whether the server's watch starts one revision early. Compat: an old etcd then reports the compaction that would
-    /// otherwise hide a deletion at the start revision.
-    starts_early: bool,
-    /// Rejects progress responses that can be older than this watch. Their revision does not cover its events, so
-    /// accepting one could skip events (`progress.rs`).
-    progress_filter: ProgressFilter,
-}
-
-impl Entry {
-    /// Returns true if an old etcd could drop an event of the watch that `created` confirms.
-    fn may_miss_deletion(&self, created: &WatchResponse) -> bool {
-        let past = 2..=created.header.unwrap_or_default().revision;
-        self.is_continued && !self.starts_early && past.contains(&self.request.start_revision)
-    }
-
-    /// Records that the queue contains all events up to this revision. The watch continues after it.
-    fn advance(&mut self, revision: i64) {
-        self.request.start_revision = self.request.start_revision.max(revision + 1);
-        self.is_continued = true;
     }
 }
 
@@ -226,7 +187,9 @@ async fn serve(
 ) -> Result<(), (Error, bool)> {
     let mut has_response = false;
     loop {
+        let progress_at = watches.send_wanted_progress(call);
         tokio::select! {
+            () = async { sleep_until(progress_at.expect("it is set")).await }, if progress_at.is_some() => {}
             message = call.message() => {
                 let message = match message {
                     Ok(Some(message)) => message,
@@ -305,11 +268,22 @@ impl Watches {
             }
             Command::Progress => {
                 if let Some(call) = call {
-                    self.progress_requests.sent();
-                    send(call, RequestUnion::ProgressRequest(WatchProgressRequest {}));
+                    self.progress_requests.is_wanted = true;
+                    self.send_wanted_progress(call);
                 }
             }
         }
+    }
+
+    /// Sends a progress request that a reader wants, or returns the time until which it must wait.
+    fn send_wanted_progress(&mut self, call: &mut Call) -> Option<Instant> {
+        let requests = Some(&mut self.progress_requests).filter(|requests| requests.is_wanted)?;
+        let paused_until = requests.paused_until(self.entries.len());
+        if paused_until.is_none() {
+            requests.sent();
+            send(call, RequestUnion::ProgressRequest(WatchProgressRequest {}));
+        }
+        paused_until
     }
 
     /// Requests a watch from the server, with a new id. Does nothing if the watch is closed, paused or already requested.
@@ -336,10 +310,12 @@ impl Watches {
 
     /// Returns true if the handling of a response depends on the server's release.
     fn depends_on_version(&self, response: &WatchResponse) -> bool {
-        let mut unconfirmed =
-            self.unconfirmed.iter().filter_map(|(_, number)| self.entries.get(number));
+        // A server that assigns its own ids has only one unconfirmed watch.
+        let number = self.ids.get(&response.watch_id);
+        let number = number.or(self.unconfirmed.front().map(|(_, number)| number));
+        let entry = number.and_then(|number| self.entries.get(number));
         is_for_all_watches(response)
-            || (response.created && unconfirmed.any(|entry| entry.may_miss_deletion(response)))
+            || (response.created && entry.is_some_and(|entry| entry.may_miss_deletion(response)))
     }
 
     fn can_create(&self) -> bool {
@@ -475,11 +451,12 @@ impl Watches {
         self.progress_requests.received();
         let revision = response.header.unwrap_or_default().revision;
         let mut paused_numbers = Vec::new();
+        let unconfirmed: HashSet<u64> =
+            self.unconfirmed.iter().map(|(_, number)| *number).collect();
         for (number, entry) in
             self.entries.iter_mut().filter(|(_, entry)| entry.server_id.is_some())
         {
-            let has_started =
-                !self.unconfirmed.iter().any(|(_, unconfirmed)| unconfirmed == number);
+            let has_started = !unconfirmed.contains(number);
             // `allows` has a side effect: it counts the progress responses. So call it even if `has_started` is false.
             if entry.progress_filter.allows(revision) && has_started {
                 let mut response = response.clone();
@@ -565,19 +542,6 @@ impl Watches {
         entry.queue.end(error);
         Ok(())
     }
-}
-
-/// Removes the events of the last revision from `fragment`, and returns them in a new response. Clears the field
-/// `fragment` in both responses.
-fn take_last_revision(fragment: &mut WatchResponse) -> WatchResponse {
-    let revision = |event: &Event| event.kv.as_ref().map(|kv| kv.mod_revision);
-    let last = fragment.events.last().and_then(revision);
-    let mut complete = std::mem::take(&mut fragment.events);
-    let events = complete.split_off(complete.partition_point(|event| revision(event) < last));
-    fragment.fragment = false;
-    let rest = WatchResponse { events, ..fragment.clone() };
-    fragment.events = complete;
-    rest
 }
 
 #[cfg(test)]

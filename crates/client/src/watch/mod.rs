@@ -5,6 +5,7 @@
 //! a queue for each [`Watcher`]. If the stream fails, the task requests each watch again at the next member. The watch
 //! continues at the first revision that the task has not yet added to the watch's queue.
 
+mod entry;
 mod hub;
 mod progress;
 mod queue;

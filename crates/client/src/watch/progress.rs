@@ -25,6 +25,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The length of etcd's queue of progress responses. etcd drops those that do not fit.
 const PENDING_MAX: u32 = 128;
 
+/// The number of watches for each millisecond between two requests. Their responses then take a tenth of a processor.
+const WATCHES_PER_MILLISECOND: usize = 50;
+
 limits::limit! {
     /// Time after its last progress request at which the client assumes that etcd has dropped all missing responses.
     const PROGRESS_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(1);
@@ -48,11 +51,21 @@ pub(super) async fn server_version(caller: &Caller, connection: &Connection) -> 
 pub(super) struct ProgressRequests {
     pending: u32,
     last_sent: Option<Instant>,
+    /// Whether a reader waits for a request that is not sent yet.
+    pub is_wanted: bool,
 }
 
 impl ProgressRequests {
+    /// Returns the time until which a wanted request must wait, on a stream with this number of watches. Each response is
+    /// copied to all of them, so the readers of many watches share their requests.
+    pub(super) fn paused_until(&self, watches: usize) -> Option<Instant> {
+        let pause = Duration::from_millis((watches / WATCHES_PER_MILLISECOND) as u64);
+        self.last_sent.map(|last| last + pause).filter(|until| *until > Instant::now())
+    }
+
     /// Records that a progress request was sent.
     pub(super) fn sent(&mut self) {
+        self.is_wanted = false;
         self.pending = (self.pending() + 1).min(PENDING_MAX);
         self.last_sent = Some(Instant::now());
     }

@@ -1,7 +1,7 @@
 //! `diff` and `tree`: the differences between two sets of keys, and keys as a tree.
 
-use super::files::read_pages;
-use super::pages::Pages;
+use super::files::remove_bound_keys;
+use super::pages::{FIRST_PAGE_KEYS, Pages};
 use super::times::{requested_time, revision_at};
 use super::utf8_name;
 use crate::command::Call;
@@ -9,10 +9,14 @@ use crate::exit::Exit;
 use crate::values::{Decoder, is_object, is_terminal};
 use api::mvccpb::KeyValue;
 use cli::size;
-use client::Client;
+use client::{Client, prefix_end};
 use go::{parse_int, quote};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use usage::reserved;
+
+/// The number of skipped keys that take about as long as the search for the next change.
+const USEFUL_SKIP_KEYS: i64 = 2000;
 
 pub(crate) async fn diff(call: &mut Call) -> Result<(), Exit> {
     let number = |word: &Vec<u8>| parse_int(word, 10).map_err(Exit::bad_args);
@@ -29,12 +33,15 @@ pub(crate) async fn diff(call: &mut Call) -> Result<(), Exit> {
     );
     let client = call.connect().await?;
     let first = revision_at(call, &client, time).await?.unwrap_or(first);
+    let is_one_cluster = with.is_empty();
     let other =
-        if with.is_empty() { client.clone() } else { connect_to_other_cluster(call, with).await? };
+        if is_one_cluster { client.clone() } else { connect_to_other_cluster(call, with).await? };
     let mut sides = [(&client, first), (&other, second)]
         .map(|(client, revision)| (Pages::new(client, prefix.as_bytes(), revision), Vec::new()));
     let mut is_equal = true;
     let mut decoder = Decoder::of_flags(call, is_terminal(call));
+    // A search for the next change can cost as much as a page, so each useless one doubles the equal pages before the next.
+    let (mut equal_pages, mut pages_before_search) = (0, 1);
     loop {
         for (pages, kvs) in sides.iter_mut().filter(|(_, kvs)| kvs.is_empty()) {
             *kvs = pages.next().await?.unwrap_or_default();
@@ -50,7 +57,37 @@ pub(crate) async fn diff(call: &mut Call) -> Result<(), Exit> {
         let lines = differences(&one, &two, decoder.as_mut());
         is_equal &= lines.is_empty();
         call.io.print(&lines)?;
+        equal_pages = if lines.is_empty() { equal_pages + 1 } else { 0 };
+        if is_one_cluster && equal_pages >= pages_before_search {
+            let is_useful = skip_unchanged(&mut sides, &last).await?;
+            (equal_pages, pages_before_search) =
+                (0, if is_useful { 1 } else { 2 * pages_before_search });
+        }
     }
+}
+
+/// Skips the keys after `compared` that are equal in two revisions of one cluster, up to the next put. Each side has its
+/// pages, and the keys that are read but not compared. Returns true if this saves several pages.
+async fn skip_unchanged(
+    sides: &mut [(Pages<'_>, Vec<KeyValue>); 2],
+    compared: &[u8],
+) -> client::Result<bool> {
+    for (pages, kvs) in sides.iter_mut() {
+        kvs.clear();
+        pages.continue_after(compared);
+    }
+    let [(one, _), (two, _)] = sides;
+    let (older, newer) = if one.revision <= two.revision { (one, two) } else { (two, one) };
+    let puts = newer.unread(None).modified_between(older.revision + 1, 0).keys_only().limit(1);
+    let next_put = puts.await?.kvs.pop().map(|kv| kv.key);
+    // Before that put, keys can only have been deleted.
+    let old_count = older.unread(next_put.as_deref()).count_only().await?.count;
+    if old_count != newer.unread(next_put.as_deref()).count_only().await?.count {
+        return Ok(false);
+    }
+    older.skip_to(next_put.clone());
+    newer.skip_to(next_put);
+    Ok(old_count > USEFUL_SKIP_KEYS)
 }
 
 /// Connects to another cluster, with the certificates, user and timeouts of the first cluster.
@@ -98,6 +135,8 @@ const DEPTH_MAX: usize = 500;
 struct Branch {
     /// The size of the value, if a key ends here.
     value_size: Option<i64>,
+    /// The number of further keys in this branch, which were only counted.
+    unread: usize,
     children: BTreeMap<String, Branch>,
 }
 
@@ -105,6 +144,11 @@ impl Branch {
     /// Adds a key. If it has more than [`DEPTH_MAX`] parts, the last level contains the rest of the key. Each part
     /// is quoted separately, so a key that needs quotes is in the same branch as other keys with its prefix.
     fn insert(&mut self, key: &[u8], value_size: i64) {
+        self.branch(key).value_size = Some(value_size);
+    }
+
+    /// Returns the branch of a key or a folder, and creates it if necessary.
+    fn branch(&mut self, key: &[u8]) -> &mut Self {
         let (mut branch, mut rest) = (self, key);
         for _ in 1..DEPTH_MAX {
             let slash = rest.iter().position(|byte| *byte == b'/');
@@ -113,11 +157,12 @@ impl Branch {
             branch = branch.children.entry(printable_part(part)).or_default();
             rest = after;
         }
-        branch.children.entry(printable_part(rest)).or_default().value_size = Some(value_size);
+        branch.children.entry(printable_part(rest)).or_default()
     }
 
     fn count(&self) -> usize {
         usize::from(self.value_size.is_some())
+            + self.unread
             + self.children.values().map(Branch::count).sum::<usize>()
     }
 
@@ -146,16 +191,36 @@ pub(crate) async fn tree(call: &mut Call) -> Result<(), Exit> {
     let depth = usize::try_from(call.number("depth")).unwrap_or_default();
     let client = call.connect().await?;
     let mut root = Branch::default();
-    read_pages(&client, &prefix, 0, |page| {
-        for KeyValue { key, value, .. } in page {
-            root.insert(&key, i64::try_from(value.len()).unwrap_or(i64::MAX));
+    let mut pages = Pages::new(&client, prefix.as_bytes(), 0);
+    while let Some(mut page) = pages.next().await? {
+        remove_bound_keys(&prefix, &mut page);
+        for KeyValue { key, value, .. } in &page {
+            root.insert(key, i64::try_from(value.len()).unwrap_or(i64::MAX));
         }
-        Ok(())
-    })
-    .await?;
+        // The server counts the rest of a folder whose keys are not shown.
+        let folder = page.last().and_then(|last| cut_folder(&last.key, depth));
+        if let Some(folder) = folder.filter(|_| pages.next_key().is_some()) {
+            let end = prefix_end(folder);
+            let count = pages.unread(Some(&end)).count_only().await?.count;
+            let count = usize::try_from(count).unwrap_or_default();
+            root.branch(folder).unread += count;
+            pages.skip_to(Some(end));
+            if count > FIRST_PAGE_KEYS {
+                pages.expect_skip();
+            }
+        }
+    }
     let mut lines = String::new();
     root.draw(0, depth, &mut lines);
     call.io.print(lines)
+}
+
+/// Returns the folder of a key at the last shown level, if the key lies deeper. Reserved keys are not counted as a whole,
+/// because some of them are left out.
+fn cut_folder(key: &[u8], depth: usize) -> Option<&[u8]> {
+    let level = Some(depth).filter(|depth| *depth < DEPTH_MAX)?.checked_sub(1)?;
+    let end = memchr::memchr_iter(b'/', key).nth(level)? + 1;
+    (end < key.len() && !reserved::is_key(key)).then(|| &key[..end])
 }
 
 /// Returns a part of a key on one line, quoted if necessary. Unlike `key_text`, never shortens it: different parts must

@@ -1,5 +1,5 @@
 //! Commands that turn keys into text for files: `export` prints keys and values as lines of JSON, and `edit` opens a
-//! value as a temporary file in an editor. `export`, `diff` and `tree` read their keys with [`read_pages`].
+//! value as a temporary file in an editor.
 
 use super::pages::Pages;
 use super::{no_arguments, one_argument};
@@ -15,7 +15,7 @@ use api::mvccpb::KeyValue;
 use backup::Goal;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use client::{Client, Compare, Get, Kv as _, Put};
+use client::{Compare, Get, Kv as _, Put};
 use go::io_error_text;
 use serde_json::{Map, Value};
 use std::io::Write as _;
@@ -24,23 +24,10 @@ use std::process::Stdio;
 use std::time::Duration;
 use usage::reserved;
 
-/// Reads all keys with a prefix in several requests, and passes the keys of each response to `on_page`. All keys are
-/// read at the same revision, which is the latest one if `revision` is 0.
-pub(super) async fn read_pages(
-    client: &Client,
-    prefix: &str,
-    revision: i64,
-    mut on_page: impl FnMut(Vec<KeyValue>) -> Result<(), Exit>,
-) -> Result<(), Exit> {
-    let mut pages = Pages::new(client, prefix.as_bytes(), revision);
-    while let Some(mut page) = pages.next().await? {
-        // In another store, such a key could freeze a prefix.
-        page.retain(|kv| {
-            reserved::is_key(prefix.as_bytes()) || !reserved::is_bound_to_store(&kv.key)
-        });
-        on_page(page)?;
-    }
-    Ok(())
+/// Removes the keys that belong to this store, unless `prefix` asks for them. In another store, such a key could freeze a
+/// prefix.
+pub(super) fn remove_bound_keys(prefix: &str, page: &mut Vec<KeyValue>) {
+    page.retain(|kv| reserved::is_key(prefix.as_bytes()) || !reserved::is_bound_to_store(&kv.key));
 }
 
 /// Adds `bytes` to a JSON object: as the field `name` if they are valid UTF-8, and otherwise in base64 as the field
@@ -124,8 +111,12 @@ async fn export_pages(
         let config = call.prepare_config()?;
         handle_signals()?;
         let client = call.connect_prepared(config).await?;
-        return read_pages(&client, &prefix, revision, |kvs| print(&mut call.io, lines(&kvs)))
-            .await;
+        let mut pages = Pages::new(&client, prefix.as_bytes(), revision);
+        while let Some(mut page) = pages.next().await? {
+            remove_bound_keys(&prefix, &mut page);
+            print(&mut call.io, lines(&page))?;
+        }
+        return Ok(());
     };
     handle_signals()?;
     let range = Get::new(prefix).prefix().into_request();

@@ -20,6 +20,9 @@ use go::parse_int;
 use printer::Printer;
 use std::time::Duration;
 
+/// The number of changes among which `revert` first searches for the value before a deletion.
+const RECENT_CHANGES: usize = 16;
+
 pub(crate) async fn history(call: &mut Call) -> Result<(), Exit> {
     let key = one_argument(call, "history requires one key")?.clone();
     call.read_format()?;
@@ -51,7 +54,9 @@ pub(crate) async fn history(call: &mut Call) -> Result<(), Exit> {
     };
     let mut events = Vec::new();
     let changes = Changes { client: &client, key: &key, present: &present, time_limit };
-    let read = changes.read(&mut events, shorten).await;
+    let start =
+        if limit > 0 { changes.start_of_last(limit.saturating_add(1), last).await } else { 1 };
+    let read = changes.read(start, &mut events, shorten).await;
     printed?;
     events.retain(|event| revision(event) <= last);
     let omitted = if limit > 0 { events.len().saturating_sub(limit) } else { 0 };
@@ -122,8 +127,13 @@ async fn before_last_change(
             let shorten = async |events: &mut Vec<Event>| {
                 drop(events.drain(..before_termination(events).unwrap_or(0)))
             };
-            let mut events = Vec::new();
-            Changes { client, key, present, time_limit }.read(&mut events, shorten).await?;
+            let (changes, mut events) = (Changes { client, key, present, time_limit }, Vec::new());
+            let start = changes.start_of_last(RECENT_CHANGES, i64::MAX).await;
+            changes.read(start, &mut events, shorten).await?;
+            if start > 1 && before_termination(&events).is_none() {
+                events.clear();
+                changes.read(1, &mut events, shorten).await?;
+            }
             let intact = before_termination(&events).map(|position| &events[position]);
             let mut candidates = intact.into_iter().chain(events.iter().nth_back(1));
             let put = candidates.find(|event| event.r#type() == EventType::Put);

@@ -6,6 +6,7 @@
 mod checked;
 mod format;
 mod reconcile;
+mod values;
 
 use super::key_note::KeyNote;
 use super::no_arguments;
@@ -18,11 +19,10 @@ use api::etcdserverpb::LeaseGrantRequest;
 use client::internal::steps::entry_key;
 use client::{Client, Error, EtcdError, Put};
 use format::{Entry, Pair, Parser};
-use serde_json::{Deserializer, Value};
-use std::cell::Cell;
 use std::collections::HashMap;
-use std::io::{BufRead, Read};
+use std::io::BufRead;
 use tokio::sync::mpsc;
+use values::Values;
 
 pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "import accepts no arguments: it reads standard input")?;
@@ -236,13 +236,11 @@ fn parse(input: Box<dyn BufRead + Send>, mut parser: Parser) -> mpsc::Receiver<(
     // thread can then parse the next batch while a transaction is applied.
     let (sender, receiver) = mpsc::channel(KEYS_MAX);
     tokio::task::spawn_blocking(move || {
-        let line = Cell::new(1);
-        let input = LineCounter { input, line: &line };
         let mut pending = Vec::new();
-        for value in Deserializer::from_reader(input).into_iter::<Value>() {
-            let (number, mut pairs) = match value {
-                Ok(value) => (line.get(), parser.pairs(value, false)),
-                Err(error) => (error.line(), vec![Err(without_position(&error))]),
+        for (number, value) in Values::new(input) {
+            let mut pairs = match value {
+                Ok(value) => parser.pairs(value, false),
+                Err(reason) => vec![Err(reason)],
             };
             if !parser.is_certain()
                 && let Some(position) = pairs.iter().position(Result::is_err)
@@ -260,33 +258,6 @@ fn parse(input: Box<dyn BufRead + Send>, mut parser: Parser) -> mpsc::Receiver<(
         }
     });
     receiver
-}
-
-/// Returns the message for a syntax error without its line and column, because the caller adds the line.
-fn without_position(error: &serde_json::Error) -> String {
-    let text = error.to_string();
-    let text = text.rsplit_once(" at line ").map_or(&*text, |(text, _)| text);
-    match text {
-        "invalid unicode code point" => {
-            "the text is not valid UTF-8: save the file as UTF-8".to_owned()
-        }
-        text => format!("the text is not valid JSON: {text}"),
-    }
-}
-
-/// Counts the lines that were read.
-struct LineCounter<'a> {
-    input: Box<dyn BufRead + Send>,
-    line: &'a Cell<usize>,
-}
-
-impl Read for LineCounter<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        let read = self.input.read(buffer)?;
-        let ends = buffer[..read].iter().filter(|byte| **byte == b'\n').count();
-        self.line.set(self.line.get() + ends);
-        Ok(read)
-    }
 }
 
 #[cfg(test)]

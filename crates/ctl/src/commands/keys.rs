@@ -192,10 +192,9 @@ pub(crate) fn put_request(call: &mut Call) -> Result<pb::PutRequest, Exit> {
         _ if has_unquoted_value(call) => call.args[1..].join(&b' '),
         Some(value) => value.clone(),
         None => {
-            let mut value = Vec::new();
-            let read = call.io.input.read_to_end(&mut value);
+            let value = call.io.read_all()?;
             // An empty input is usually a mistake, and etcdctl rejects it too.
-            if read.is_err() || value.is_empty() {
+            if value.is_empty() {
                 return Err(Exit::bad_args(ARGUMENTS));
             }
             value

@@ -11,7 +11,7 @@ limits::limit! {
     pub(super) const PAGE_BYTES: usize = 4 << 20, random_min 1 << 20;
 }
 
-const FIRST_PAGE_KEYS: usize = 16;
+pub(super) const FIRST_PAGE_KEYS: usize = 16;
 
 /// The factor by which a page can have more keys than the previous one.
 const GROWTH: usize = 4;
@@ -46,6 +46,34 @@ impl<'a> Pages<'a> {
         self.next_key.as_ref()
     }
 
+    /// Makes the next page start after `key`.
+    pub(super) fn continue_after(&mut self, key: &[u8]) {
+        // The smallest key after it has a zero byte appended.
+        self.next_key = Some([key, &[0]].concat().into());
+    }
+
+    /// Returns a request for the unread keys before `end`, or for all of them, at the revision of the pages.
+    pub(super) fn unread(&self, end: Option<&[u8]>) -> Get<Client> {
+        let end = end.filter(|end| self.ends_after(end)).unwrap_or(&self.end);
+        let first = self.next_key.as_deref().expect("there is a next page");
+        self.client.get(first).until(end).revision(self.revision)
+    }
+
+    /// Leaves out the unread keys before `key`, or all of them for `None`.
+    pub(super) fn skip_to(&mut self, key: Option<Bytes>) {
+        let key = key.filter(|key| self.ends_after(key));
+        self.next_key = self.next_key.take().zip(key).map(|(next, key)| next.max(key));
+    }
+
+    fn ends_after(&self, key: &[u8]) -> bool {
+        self.end[..] == [0] || *key < *self.end
+    }
+
+    /// Makes the next page small, for a reader that will probably skip what follows its first key.
+    pub(super) fn expect_skip(&mut self) {
+        self.keys = FIRST_PAGE_KEYS;
+    }
+
     /// Starts with pages as large as those of a reader of similar keys.
     pub(super) fn expect(&mut self, similar: &Pages<'_>) {
         self.keys = similar.keys;
@@ -70,9 +98,9 @@ impl<'a> Pages<'a> {
         if self.revision == 0 {
             self.revision = page.header.unwrap_or_default().revision;
         }
-        // The smallest key after the last one has a zero byte appended.
-        self.next_key =
-            page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
+        if let Some(last) = page.kvs.last().filter(|_| page.more) {
+            self.continue_after(&last.key);
+        }
         let largest = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).fold(1, usize::max);
         self.keys = (PAGE_BYTES.get() / largest).min(page.kvs.len() * GROWTH);
         Ok(Some(page.kvs))

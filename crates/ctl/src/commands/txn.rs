@@ -26,6 +26,7 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     let client = call.connect().await?;
     let mut request = pb::TxnRequest::default();
     prompt_if_interactive(call, "compares:")?;
+    call.io.limit_input();
     // This removes a byte-order mark, and converts UTF-16 to UTF-8.
     call.io.decode_input()?;
     while let Some(line) = next_line(call, "conditions")? {
@@ -73,7 +74,7 @@ limits::limit! {
 /// Returns the next line of a list, or `None` at the end of the list. `list` is the name of the list in error messages.
 /// The end of the input is an error, unless `list` is `FAILURE_REQUESTS`.
 fn next_line(call: &mut Call, list: &str) -> Result<Option<Vec<u8>>, Exit> {
-    match call.io.read_line() {
+    match call.io.try_read_line()? {
         Some(line) => Ok(Some(line.trim_ascii().to_vec()).filter(|line| !line.is_empty())),
         None if list == FAILURE_REQUESTS => Ok(None),
         // If the program that writes the transaction fails, the incomplete transaction must not run.

@@ -79,14 +79,14 @@ impl Settings {
                 }
             }
         }
-        Yaml::load_from_str(&String::from_iter(
-            text.lines().map(|line| format!("{}\n", line.trim_end())),
-        ))
-        .err()
-        .filter(|error| !error.info().contains("duplicate"))
-        .map_or(Ok(Self { entries, last_comment: comment }), |error| {
-            Err(format!("{}: {error}", path.display()))
-        })
+        let text = String::from_iter(text.lines().map(|line| format!("{}\n", line.trim_end())));
+        net::check_yaml_limits(&text).map_err(|reason| format!("{}: {reason}", path.display()))?;
+        Yaml::load_from_str(&text)
+            .err()
+            .filter(|error| !error.info().contains("duplicate"))
+            .map_or(Ok(Self { entries, last_comment: comment }), |error| {
+                Err(format!("{}: {error}", path.display()))
+            })
     }
 
     /// As for a member, the last of several equal keys counts.

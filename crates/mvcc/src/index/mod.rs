@@ -10,7 +10,8 @@
 //!
 //! Invariants:
 //! - Each subtree has counters: the number of its live keys, their bytes, and an upper bound of its newest revision. So counting
-//!   the keys of a range takes O(log n), plus the time for the leaves that changed since the requested revision.
+//!   the keys of a range takes O(log n), plus the time for the leaves that changed since the requested revision, unless an
+//!   earlier count at that revision has visited them.
 //! - A leaf has one buffer for its keys, and another one for the newest few revisions of each key. A key has no
 //!   allocation of its own, unless it has many revisions.
 
@@ -21,6 +22,7 @@ mod keys;
 mod leaf;
 mod node;
 mod older_revisions;
+mod past_counts;
 mod revision_chunks;
 mod space;
 
@@ -31,7 +33,7 @@ pub use space::Space;
 
 use leaf::i64_of;
 use node::{Child, Inner, Node, Split};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 /// A range of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +82,26 @@ impl<'a> KeyRange<'a> {
 
     /// All keys.
     pub const ALL: KeyRange<'static> = KeyRange::From(b"");
+}
+
+/// The order in which a visit passes the keys.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Direction {
+    Ascending,
+    Descending,
+}
+
+impl Direction {
+    fn visit(
+        self,
+        mut positions: Range<usize>,
+        on_position: impl FnMut(usize) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        match self {
+            Self::Ascending => positions.try_for_each(on_position),
+            Self::Descending => positions.rev().try_for_each(on_position),
+        }
+    }
 }
 
 /// The tree. A clone is a snapshot, and only increases a reference count.
@@ -200,7 +222,26 @@ impl Index {
         since: i64,
         on_key: impl FnMut(&[u8], History<'_>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        self.visit_unless(range, |child, _| child.newest < since, on_key)
+        self.visit_unless(range, Direction::Ascending, |child, _| child.newest < since, on_key)
+    }
+
+    /// Like [`Self::visit`], for a read at revision `main`. Also skips subtrees in which no key is live then.
+    pub(crate) fn visit_at(
+        &self,
+        range: KeyRange<'_>,
+        (since, main): (i64, i64),
+        direction: Direction,
+        mut on_key: impl FnMut(&[u8], &Item) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        self.visit_unless(
+            range,
+            direction,
+            |child, _| child.newest < since || child.has_no_live_keys(main),
+            |key, history| match history.at(main) {
+                Some(item) => on_key(key, item),
+                None => ControlFlow::Continue(()),
+            },
+        )
     }
 
     /// Passes the keys in `range` that are live at revision `main` to `on_key` in order, until it returns `Break`.
@@ -224,6 +265,7 @@ impl Index {
         };
         self.visit_unless(
             range,
+            Direction::Ascending,
             |child, is_inside| child.has_no_live_keys(main) || (is_inside && skip_leaf(child)),
             |key, history| match history.at(main) {
                 Some(item) => on_key(key, item),
@@ -237,6 +279,7 @@ impl Index {
     fn visit_unless(
         &self,
         range: KeyRange<'_>,
+        direction: Direction,
         mut should_skip: impl FnMut(&Child, bool) -> bool,
         mut on_key: impl FnMut(&[u8], History<'_>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
@@ -246,10 +289,10 @@ impl Index {
                 None => ControlFlow::Continue(()),
             },
             KeyRange::From(from) => {
-                visit(&self.root, Some(from), None, &mut should_skip, &mut on_key)
+                visit(&self.root, Some(from), None, direction, &mut should_skip, &mut on_key)
             }
             KeyRange::Between(from, end) if from < end => {
-                visit(&self.root, Some(from), Some(end), &mut should_skip, &mut on_key)
+                visit(&self.root, Some(from), Some(end), direction, &mut should_skip, &mut on_key)
             }
             KeyRange::Between(..) => ControlFlow::Continue(()),
         }
@@ -274,12 +317,14 @@ fn count(child: &Child, from: Bound<'_>, end: Bound<'_>, main: i64) -> i64 {
         }
         Node::Inner(inner) => {
             let (first, last) = child_range(inner, from, end);
-            (first..=last)
-                .map(|index| {
-                    let (from, end) = child_bounds(index, first, last, from, end);
-                    count(&inner.children()[index], from, end, main)
-                })
-                .sum()
+            let parts = (first..=last).map(|index| {
+                let (from, end) = child_bounds(index, first, last, from, end);
+                count(&inner.children()[index], from, end, main)
+            });
+            match (from, end) {
+                (None, None) => inner.past_counts.at(main, || parts.sum()),
+                _ => parts.sum(),
+            }
         }
     }
 }
@@ -306,6 +351,7 @@ fn visit(
     child: &Child,
     from: Bound<'_>,
     end: Bound<'_>,
+    direction: Direction,
     should_skip: &mut impl FnMut(&Child, bool) -> bool,
     on_key: &mut impl FnMut(&[u8], History<'_>) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
@@ -316,13 +362,13 @@ fn visit(
         Node::Leaf(leaf) => {
             let first = from.map_or(0, |from| leaf.count_below(from));
             let end_index = end.map_or(leaf.len(), |end| leaf.count_below(end));
-            (first..end_index).try_for_each(|index| on_key(leaf.key(index), leaf.history(index)))
+            direction.visit(first..end_index, |index| on_key(leaf.key(index), leaf.history(index)))
         }
         Node::Inner(inner) => {
             let (first, last) = child_range(inner, from, end);
-            (first..=last).try_for_each(|index| {
+            direction.visit(first..last + 1, |index| {
                 let (from, end) = child_bounds(index, first, last, from, end);
-                visit(&inner.children()[index], from, end, should_skip, on_key)
+                visit(&inner.children()[index], from, end, direction, should_skip, on_key)
             })
         }
     }

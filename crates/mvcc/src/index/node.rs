@@ -8,6 +8,7 @@
 use super::item::Item;
 use super::keys::Keys;
 use super::leaf::{Delta, Leaf, i64_of};
+use super::past_counts::PastCounts;
 use super::space::Space;
 use std::sync::Arc;
 
@@ -42,6 +43,14 @@ pub(crate) struct Inner {
     /// any key of child `i + 1`. `Keys` stores a number with each key, which is unused here and always 0.
     seps: Keys,
     children: Vec<Child>,
+    pub past_counts: PastCounts,
+}
+
+/// Returns a node for a change. It is a copy if a reader uses the node.
+fn change(inner: &mut Arc<Inner>) -> &mut Inner {
+    let inner = Arc::make_mut(inner);
+    inner.past_counts.clear();
+    inner
 }
 
 /// The new right node after a split, and the separator before it.
@@ -91,7 +100,7 @@ impl Child {
                 let delta = leaf.push(key, item);
                 (delta, leaf.exceeds_limit().then(|| split_leaf(leaf, key, is_last)))
             }
-            Node::Inner(inner) => Arc::make_mut(inner).push(key, item, is_last),
+            Node::Inner(inner) => change(inner).push(key, item, is_last),
         };
         self.space +=
             delta.space - split.as_ref().map(|split| split.right.space).unwrap_or_default();
@@ -110,7 +119,7 @@ impl Child {
                 Ok(index) => Arc::make_mut(leaf).prune(index, main, dropped),
                 Err(_) => Delta::default(),
             },
-            Node::Inner(inner) => Arc::make_mut(inner).prune(key, main, dropped),
+            Node::Inner(inner) => change(inner).prune(key, main, dropped),
         };
         self.space += delta.space;
         delta
@@ -124,7 +133,7 @@ impl Child {
                 Arc::make_mut(left).append(right);
             }
             (Node::Inner(left), Node::Inner(right)) if left.fits(right) => {
-                let left = Arc::make_mut(left);
+                let left = change(left);
                 left.seps.insert(left.seps.len(), sep, 0);
                 left.seps.append(&right.seps, 0);
                 left.children.extend(right.children.iter().cloned());
@@ -214,7 +223,7 @@ impl Inner {
         let seps = self.seps.split_off(index);
         let sep = self.seps.get(index - 1).to_vec();
         self.seps.remove(index - 1);
-        Split { sep, right: Child::inner(Self { seps, children }) }
+        Split { sep, right: Child::inner(Self { seps, children, ..Self::default() }) }
     }
 
     fn prune(&mut self, key: &[u8], main: i64, dropped: &mut impl FnMut(&Item)) -> Delta {

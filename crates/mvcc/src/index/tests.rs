@@ -3,6 +3,7 @@
 //!
 //! `main` is always the main part of a revision. A key is *live* at a revision if it exists and is not deleted then.
 
+use super::Direction;
 use super::leaf::{LEAF_KEY_BYTES_MAX, LEAF_KEYS_MAX};
 use super::node::{Child, NODE_CHILDREN_MAX, NODE_KEY_BYTES_MAX, Node};
 use super::{Index, IndexBuilder, Item, KeyRange, Space};
@@ -328,6 +329,7 @@ fn subtrees_without_live_keys_are_skipped() {
     let mut visited = 0;
     let _ = index.visit_unless(
         KeyRange::ALL,
+        Direction::Descending,
         // Skip each subtree that has no live key at this revision.
         |child, _| child.has_no_live_keys(20_000),
         |_, _| {
@@ -409,4 +411,34 @@ fn an_index_with_minimum_limits_matches_a_map_model() {
     let mut builder = IndexBuilder::default();
     model.iter().for_each(|(key, items)| builder.push(key, items));
     check(&builder.finish(), &model, 400);
+}
+
+#[test]
+fn counts_at_old_revisions_are_remembered_until_their_nodes_change() {
+    let (mut index, mut rng) = (Index::default(), Rng::new(1));
+    let key = |number: i64| format!("{number:08}").into_bytes();
+    let mut compacted = 0;
+    for main in 1..30_000 {
+        index.push(&key(rng.below(main / 2 + 1)), item(main, rng.one_in(3)));
+        if main % 10_000 == 0 {
+            compacted = main - 1000;
+            (0..main).for_each(|number| index.prune(&key(number), compacted, &mut |_| {}));
+        }
+        if main % 100 == 0 {
+            let at = (main - 1) / 1000 * 1000;
+            let mut expected = 0;
+            let _ = index.visit(KeyRange::ALL, 0, |_, history| {
+                expected += i64::from(history.at(at).is_some());
+                ControlFlow::Continue(())
+            });
+            assert!(at >= compacted);
+            assert_eq!(index.count(KeyRange::ALL, at), expected, "at {at} of {main}");
+            if let Node::Inner(root) = &index.root.node
+                && let Some(Node::Inner(last)) = root.children().last().map(|last| &last.node)
+                && root.children().last().unwrap().newest > at
+            {
+                last.past_counts.at(at, || panic!("the count is not remembered"));
+            }
+        }
+    }
 }

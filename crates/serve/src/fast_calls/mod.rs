@@ -21,7 +21,7 @@ use crate::metrics::RequestMetrics;
 use crate::metrics::call_counter::CallCounter;
 use crate::services::lease::KeepAlive;
 use crate::services::watch::Watch;
-use crate::status::malformed;
+use crate::status::undecodable;
 use bytes::Bytes;
 use grpc::{Code, Status};
 use http2::{Handler, Head, PauseGuard, Route};
@@ -73,7 +73,10 @@ impl Calls {
         execute: impl FnOnce(Call<'_>, T, Responder) + Send + 'static,
         for_gate: impl FnOnce(&T) -> Request<'_>,
     ) {
-        let Ok(request) = T::decode(message) else { return responder.finish(malformed()) };
+        let request = match T::decode(message) {
+            Ok(request) => request,
+            Err(error) => return responder.finish(undecodable(&error)),
+        };
         match self.gate.enter(record, for_gate(&request)) {
             Ok(call) => call.run(move |call| execute(call, request, responder)),
             Err(status) => responder.finish(status),

@@ -7,7 +7,7 @@ use crate::call::encode::CallResponse;
 use crate::call::gate::OpenCall;
 use crate::call::resources::BudgetedResponse;
 use crate::grpc::large_message::{Delivered, LargeResponse};
-use crate::status::{malformed, malformed_on_stream};
+use crate::status::{malformed_on_stream, undecodable};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
@@ -216,7 +216,7 @@ pub(crate) const NO_REQUEST: &str =
 
 /// Decodes the message of a unary call.
 pub(crate) fn decode<T: Message + Default>(message: Bytes) -> Result<T, Status> {
-    T::decode(message).map_err(|_| malformed())
+    T::decode(message).map_err(|error| undecodable(&error))
 }
 
 /// Decodes a message of a streaming call.

@@ -22,6 +22,10 @@ use prost::Message;
 use prost::encoding::encode_varint;
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::time::{Duration, Instant};
+
+/// The time after which a part gets no further list, so that the other calls of its connection continue.
+const PART_TIME_MAX: Duration = Duration::from_millis(5);
 
 /// A response in either form.
 pub(crate) enum Delivered<T> {
@@ -267,19 +271,41 @@ impl LargeMessage {
         }
     }
 
+    /// Returns false if the next records must be located first, which can take long.
+    fn is_located(&self) -> bool {
+        self.response.lists.front().is_none_or(|list| matches!(list.source, Source::Open(_)))
+    }
+
+    /// Adds the next records. If it has to locate them, it also adds further whole lists as long as they fit, because a
+    /// transaction can have thousands of small ones.
+    fn fill(&mut self, part: &mut Vec<u8>) -> mvcc::Result<()> {
+        let (started, is_located) = (Instant::now(), self.is_located());
+        self.put_texts(part);
+        while let Some(&Piece::List(encoding)) = self.pieces.front() {
+            self.put_records(encoding, part)?;
+            self.put_texts(part);
+            let fits = |next: &RecordList| part.len() + next.bytes <= RANGE_PART_BYTES.get();
+            let has_room = self.next_index == 0 && self.response.lists.front().is_some_and(fits);
+            if is_located || !has_room || started.elapsed() > PART_TIME_MAX {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     fn put_records(&mut self, encoding: Encoding, part: &mut Vec<u8>) -> mvcc::Result<()> {
         let source = &mut self.response.lists[0].source;
         let records = match source {
             Source::Open(records) => records,
             Source::Deferred(range) => {
-                *source = Source::Open(block_in_place(|| Records::open(range))?);
+                *source = Source::Open(Records::open(range)?);
                 return self.put_records(encoding, part);
             }
         };
         let ((indexes, bytes), mut is_first) =
             (records.part_from(self.next_index), self.next_index == 0);
         // The rest is for the fields after the records.
-        part.reserve_exact(bytes + 64);
+        part.reserve(bytes + 64);
         self.next_index = indexes.end;
         match encoding {
             Encoding::Protobuf { tag } => {
@@ -313,14 +339,14 @@ impl Iterator for LargeMessage {
     fn next(&mut self) -> Option<Self::Item> {
         self.pieces.front()?;
         let mut part = Vec::new();
-        self.put_texts(&mut part);
-        if let Some(&Piece::List(encoding)) = self.pieces.front()
-            && let Err(error) = self.put_records(encoding, &mut part)
-        {
+        let filled = match self.is_located() {
+            true => self.fill(&mut part),
+            false => block_in_place(|| self.fill(&mut part)),
+        };
+        if let Err(error) = filled {
             self.pieces.clear();
             return Some(Err(read_status(&error)));
         }
-        self.put_texts(&mut part);
         Some(Ok(match self.response.share.take_if(|_| self.pieces.is_empty()) {
             Some(share) => share.attach_to(part),
             None => part.into(),
@@ -370,6 +396,35 @@ mod tests {
         assert!(out.len() > 100_000 && budget.free() < free);
         drop(out);
         assert_eq!(budget.free(), free);
+        member.server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn the_small_reads_of_a_transaction_share_their_parts() {
+        let member = Member::start().await;
+        member.put("a", 10).await;
+        let range = || {
+            DeferredRange::new(
+                member.server.view(),
+                RangeQuery { key: "a".into(), ..<_>::default() },
+            )
+        };
+        let bytes = Records::open(&range()).unwrap().encoded_len();
+        let lists = (0..1000).map(|_| RecordList { bytes, source: Source::Deferred(range()) });
+        let read = RangeResponse { kvs: vec![PLACEHOLDER], ..<_>::default() };
+        let op = api::etcdserverpb::ResponseOp { response: Some(Response::ResponseRange(read)) };
+        let outline =
+            Response::ResponseTxn(TxnResponse { responses: vec![op; 1000], ..<_>::default() });
+        let response = LargeResponse { outline, lists: lists.collect(), share: None };
+        let parts = Vec::from_iter(LargeMessage::protobuf(response).flatten());
+        assert!(parts.len() < 100, "{} parts", parts.len());
+        let responses = TxnResponse::decode(&parts.concat()[..]).unwrap().responses;
+        let has_key =
+            |op: &Response| matches!(op, Response::ResponseRange(range) if range.kvs[0].key == "a");
+        assert_eq!(
+            responses.iter().flat_map(|op| &op.response).filter(|op| has_key(op)).count(),
+            1000
+        );
         member.server.stop().await;
     }
 

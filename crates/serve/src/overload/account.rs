@@ -16,6 +16,7 @@ pub(crate) struct Account {
     /// A hash of the identity of the latest request.
     identity: AtomicU64,
     pub(super) watchers: AtomicU64,
+    pub(super) watch_streams: AtomicU64,
     pub(super) writes: Mutex<RecentWrites>,
 }
 

@@ -4,7 +4,7 @@ use super::account::Account;
 use super::prefix_space::PrefixSpace;
 use mvcc::Space;
 use server::Server;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -23,8 +23,12 @@ pub(super) struct RuleState {
     busy_until: Option<Instant>,
     rate: RateMeter,
     connections: HashMap<u64, Weak<Account>>,
-    /// The leases that this member has granted. The reference is alive while the grant is in progress.
-    leases: HashMap<i64, Weak<()>>,
+    /// The leases that this member has granted.
+    leases: HashSet<i64>,
+    /// [`Server::lease_removals`] when all of `leases` existed.
+    lease_removals: u64,
+    /// The leases whose outcome is not known yet. The reference is alive while the grant is in progress.
+    grants: HashMap<i64, Weak<()>>,
     pub space: PrefixSpace,
     /// The number of rejected requests for each [`Limit`].
     pub rejected: [u64; Limit::NAMES.len()],
@@ -76,7 +80,10 @@ impl RuleState {
                 self.connections.values().filter(|open| open.strong_count() > 0).count() as u64
             }
             Limit::Watches => self.watchers(),
-            Limit::Leases => self.leases.keys().filter(|id| server.has_lease(**id)).count() as u64,
+            Limit::Leases => {
+                let ids = self.leases.iter().chain(self.grants.keys());
+                ids.filter(|id| server.has_lease(**id)).count() as u64
+            }
         }
     }
 
@@ -120,13 +127,25 @@ impl RuleState {
         grant: &Arc<()>,
         max: u64,
     ) -> bool {
-        let leases = &mut self.leases;
-        if leases.len() as u64 >= max.min(leases.capacity() as u64) {
-            leases.retain(|id, grant| grant.strong_count() > 0 || server.has_lease(*id));
+        let Self { leases, grants, lease_removals, .. } = self;
+        let is_full = (leases.len() + grants.len()) as u64 >= max;
+        if is_full || grants.len() == grants.capacity() {
+            let removals = server.lease_removals();
+            let ended = grants.extract_if(|_, grant| grant.strong_count() == 0);
+            let granted =
+                Vec::from_iter(ended.map(|(id, _)| id).filter(|id| server.has_lease(*id)));
+            // Checking all leases takes long, so it needs a reason: the limit, or a set that would have to grow.
+            let must_grow = leases.len() + granted.len() > leases.capacity();
+            if (is_full || must_grow) && removals != *lease_removals {
+                leases.retain(|id| server.has_lease(*id));
+                *lease_removals = removals;
+            }
+            leases.extend(granted);
         }
-        let has_room = (leases.len() as u64) < max;
+        let has_room = ((leases.len() + grants.len()) as u64) < max;
         if has_room {
-            leases.insert(id, Arc::downgrade(grant));
+            leases.remove(&id);
+            grants.insert(id, Arc::downgrade(grant));
         }
         has_room
     }

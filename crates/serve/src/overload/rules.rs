@@ -21,6 +21,11 @@ use std::time::Duration;
 use usage::reserved;
 use usage::rule::{self, KEYS_END, KEYS_START, Limit, Rule, Target};
 
+limits::limit! {
+    /// Maximum number of rules. Each member reads all of them again after a change of one.
+    const RULES_MAX: i64 = 100_000, random_min 10_000;
+}
+
 /// The rules of a member.
 pub(crate) struct Rules {
     pub held: Arc<HeldRules>,
@@ -150,10 +155,19 @@ impl Rules {
         }
         match change {
             Change::Put(put) if rule::is_key(key) => Rule::parse(key, &put.value)
-                .map(drop)
+                .and_then(|_| self.check_room_for_rule(key))
                 .map_err(|text| Status::new(Code::InvalidArgument, text)),
             _ => Ok(()),
         }
+    }
+
+    fn check_room_for_rule(&self, key: &[u8]) -> Result<(), String> {
+        let (view, max) = (self.server.view(), RULES_MAX.get());
+        let all = KeyRange::Between(KEYS_START.as_bytes(), KEYS_END.as_bytes());
+        if view.count(all) >= max && view.meta(key).is_none() {
+            return Err(format!("a cluster can have {max} limits: remove one first"));
+        }
+        Ok(())
     }
 
     /// Counts the growth by some puts as pending, unless the rule rejects them. Also returns the limit that they exceed.
@@ -318,5 +332,31 @@ impl Rules {
             }
         }
         Arc::clone(&loaded.1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::methods::Method;
+    use crate::services::kv::put_async;
+    use crate::testing::Member;
+
+    #[tokio::test]
+    async fn the_number_of_rules_has_a_limit() {
+        let (_limit, member) = (RULES_MAX.set(1), Member::start().await);
+        let rules = &member.resources().rules;
+        let check = |key: &'static str| {
+            let put = PutRequest { key: key.into(), value: "keys=1".into(), ..<_>::default() };
+            rules.check_reserved(Change::Put(&put), &Identity::default())
+        };
+        assert_eq!(check("__quorate/limits/prefix/b"), Ok(()));
+        let (key, caller) = ("__quorate/limits/prefix/a".into(), <_>::default());
+        let put = PutRequest { key, value: "keys=1".into(), ..<_>::default() };
+        put_async(member.call(&caller, Method::Put).await, put).await.unwrap();
+        assert_eq!(check("__quorate/limits/prefix/a"), Ok(()));
+        let refusal = check("__quorate/limits/prefix/b").unwrap_err();
+        assert_eq!(refusal.message, "a cluster can have 1 limits: remove one first");
+        member.server.stop().await;
     }
 }

@@ -1,4 +1,4 @@
-//! The part of the memory budget for watches: the watchers themselves, and events that clients have not read.
+//! The part of the memory budget for watches: the streams and watchers themselves, and events that clients have not read.
 
 use super::account::Account;
 use parking_lot::Mutex;
@@ -8,7 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 /// The memory for a watcher, without its keys.
 const WATCHER_BYTES: u64 = 512;
 
-/// Watchers and unread bytes up to which a client is not the cause of a shortage.
+/// The memory for a stream, without its watchers.
+const STREAM_BYTES: u64 = 6 << 10;
+
+/// Watchers or streams, and unread bytes, up to which a client is not the cause of a shortage.
 const FEW_WATCHERS: u64 = 1000;
 const FEW_UNREAD_BYTES: u64 = 32 << 10;
 
@@ -34,8 +37,16 @@ impl WatchMemory {
         self.watcher_bytes.load(Relaxed)
     }
 
+    /// Counts a stream or a watcher, also in `own`, its client's number of them. Returns false if it must be refused.
+    fn add(&self, bytes: u64, own: &AtomicU64) -> bool {
+        let (has_few, max) = (own.fetch_add(1, Relaxed) < FEW_WATCHERS, self.watcher_bytes_max);
+        self.watcher_bytes.fetch_add(bytes, Relaxed) < if has_few { max + max / 8 } else { max }
+    }
+
     pub(crate) fn open(self: &Arc<Self>, account: &Arc<Account>) -> Arc<StreamMemory> {
+        let is_admitted = self.add(STREAM_BYTES, &account.watch_streams);
         Arc::new(StreamMemory {
+            is_admitted,
             all: Arc::clone(self),
             account: Arc::clone(account),
             watchers: <_>::default(),
@@ -47,6 +58,8 @@ impl WatchMemory {
 /// The memory of one watch stream.
 #[derive(Debug)]
 pub(crate) struct StreamMemory {
+    /// False if the stream must be refused.
+    pub is_admitted: bool,
     all: Arc<WatchMemory>,
     account: Arc<Account>,
     /// The number and the bytes of the watchers, including those whose refusal is not sent yet.
@@ -59,9 +72,7 @@ impl StreamMemory {
     pub(crate) fn add_watcher(&self, key_bytes: usize) -> bool {
         let (bytes, mut own) = (WATCHER_BYTES + key_bytes as u64, self.watchers.lock());
         *own = (own.0 + 1, own.1 + bytes);
-        let has_few = self.account.watchers.fetch_add(1, Relaxed) < FEW_WATCHERS;
-        let max = self.all.watcher_bytes_max;
-        self.all.watcher_bytes.fetch_add(bytes, Relaxed) < if has_few { max + max / 8 } else { max }
+        self.all.add(bytes, &self.account.watchers)
     }
 
     /// Removes watchers of the stream's average size.
@@ -91,6 +102,8 @@ impl Drop for StreamMemory {
     fn drop(&mut self) {
         self.remove_watchers(u64::MAX);
         self.may_queue_more(0);
+        self.account.watch_streams.fetch_sub(1, Relaxed);
+        self.all.watcher_bytes.fetch_sub(STREAM_BYTES, Relaxed);
     }
 }
 
@@ -100,13 +113,24 @@ mod tests {
 
     #[test]
     fn a_leak_and_unread_events_leave_room_for_modest_clients() {
-        let memory = WatchMemory::new(2000 * WATCHER_BYTES, 1 << 20);
+        let memory = WatchMemory::new(2000 * WATCHER_BYTES + 2 * STREAM_BYTES, 1 << 20);
         let [greedy, modest] = [(); 2].map(|()| memory.open(&Arc::default()));
         assert_eq!((0..3000).take_while(|_| greedy.add_watcher(0)).count(), 2000);
         assert!(!greedy.may_queue_more(1 << 20) && !modest.may_queue_more(100_000));
         assert!(modest.add_watcher(7) && modest.may_queue_more(100));
         drop(greedy);
         assert!(modest.may_queue_more(100_000));
-        assert_eq!(memory.watcher_bytes(), WATCHER_BYTES + 7);
+        assert_eq!(memory.watcher_bytes(), STREAM_BYTES + WATCHER_BYTES + 7);
+    }
+
+    #[test]
+    fn a_leak_of_streams_leaves_room_for_modest_clients() {
+        let (memory, greedy) = (WatchMemory::new(2000 * STREAM_BYTES, 0), Arc::default());
+        let streams = (0..3000).map(|_| memory.open(&greedy));
+        let admitted = Vec::from_iter(streams.take_while(|stream| stream.is_admitted));
+        assert_eq!(admitted.len(), 2000);
+        assert!(memory.open(&Arc::default()).is_admitted);
+        drop(admitted);
+        assert_eq!((memory.watcher_bytes(), greedy.watch_streams.load(Relaxed)), (0, 0));
     }
 }

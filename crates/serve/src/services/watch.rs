@@ -15,6 +15,7 @@ use crate::call::watch_counter::WatchCounter;
 use crate::call::watched_ranges::{RecheckedRanges, WatchedRange};
 use crate::grpc::OVERHEAD_BYTES;
 use crate::methods::Method;
+use crate::overload::account::Sender;
 use crate::overload::effects::{Action, Effects, MEMORY_BUDGET};
 use crate::overload::rules::Rules;
 use crate::overload::watch_memory::StreamMemory;
@@ -72,6 +73,11 @@ impl StreamMethod for Watch {
 
     fn open(call: Call<'_>, sink: &impl ResponseSink) -> Self {
         let outbox = Outbox::new(call, sink.clone());
+        if !outbox.memory.is_admitted {
+            let sender = Sender { account: &call.caller().connection.account, user: "" };
+            call.resources().effects.record(MEMORY_BUDGET, sender, Action::Rejected);
+            sink.end(api::Error::TooManyRequests.into());
+        }
         Self {
             server: call.server().clone(),
             caller: call.caller().clone(),

@@ -26,6 +26,14 @@ pub(crate) fn forbid_waits_on_this_thread() {
     MAY_WAIT.set(false);
 }
 
+/// Like [`forbid_waits_on_this_thread`], only during `work`.
+pub(crate) fn without_waits<T>(work: impl FnOnce() -> T) -> T {
+    let before = MAY_WAIT.replace(false);
+    let result = work();
+    MAY_WAIT.set(before);
+    result
+}
+
 /// The state of the repair of records.
 #[derive(Debug)]
 pub(crate) struct RecordRepair {

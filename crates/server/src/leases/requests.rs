@@ -141,6 +141,12 @@ impl Server {
         self.shared.expiry().contains(id)
     }
 
+    /// Returns a number that increases whenever [`Server::has_lease`] may have become false for a lease.
+    #[must_use]
+    pub fn lease_removals(&self) -> u64 {
+        self.shared.expiry().removals()
+    }
+
     /// Returns a new, positive id for a lease for which the client specifies none.
     #[must_use]
     pub fn new_lease_id(&self) -> i64 {

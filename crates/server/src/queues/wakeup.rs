@@ -50,6 +50,10 @@ impl<T> WakingSender<T> {
         self.0.sender.as_ref().expect("only `drop` takes it")
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sender().is_empty()
+    }
+
     /// Sends an item. If the channel is bounded and full, this waits for space.
     pub(crate) fn send(&self, item: T) -> Result<(), SendError<T>> {
         self.sender().send(item)?;

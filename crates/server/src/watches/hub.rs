@@ -15,27 +15,35 @@
 //! - all matching changes of a transaction are sent in one response, and nothing is sent between its parts;
 //! - the responses for a watcher have this order: its creation, its events, its cancellation;
 //! - a watcher whose next revision was compacted is canceled, and receives no further events. So is a watcher that starts
-//!   in the gap of a raise, even if it was created before the raise.
+//!   in the gap of a raise, even if it was created before the raise. The exception is a watcher whose events are still in
+//!   the backlog (`hub/backlog.rs`).
 //!
 //! Source: etcd server/storage/mvcc/watchable_store.go, server/etcdserver/api/v3rpc/watch.go.
 
+mod backlog;
 mod catch_up;
 mod disk_waits;
+mod lagging;
 mod parts;
 mod past;
 mod progress;
+mod quick;
+mod synced;
 
 use super::item::{WatchEvent, WatchEvents, WatchItem, WatchOptions, WatchOutbox};
-use super::ranges::{WatchedRanges, WatcherKey};
+use super::ranges::WatcherKey;
 use super::revision_reads::PrefixWatchers;
+use backlog::{Backlog, Claim};
 use bytes::Bytes;
 pub(super) use disk_waits::DiskWaits;
-use mvcc::{Changes, Read as _, View};
+use lagging::Lagging;
+use mvcc::{ChangeKinds, Changes, HistoryCursor, HistoryPlans, Read as _, View};
 use parts::UnfinishedResponse;
-use past::{Cursor, PastEvents};
+use past::PastEvents;
 pub(super) use progress::REPETITION_INTERVAL;
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use synced::Synced;
 
 /// The distance between the member's revision and the start of a watch above which the member warns. Small distances
 /// are normal: a client can come from a member that has applied more entries.
@@ -62,16 +70,12 @@ pub(crate) struct Hub<O> {
     streams: BTreeMap<u64, Stream<O>>,
     /// Streams with responses that wait for space in the outbox (`Stream::waiting`).
     blocked: BTreeSet<u64>,
-    /// Synced watchers of single keys. The map is never iterated, so its order has no effect.
-    keys: HashMap<Bytes, BTreeSet<WatcherKey>>,
-    /// Synced watchers of ranges.
-    ranges: WatchedRanges,
-    /// Lagging watchers, in the order of their turns.
-    lagging: VecDeque<WatcherKey>,
+    synced: Synced,
+    lagging: Lagging,
     /// A cache of the batch of past events that was read last. `flush` clears it once no watcher lags.
     past: Option<PastEvents>,
-    /// Each watcher whose cursor has a plan owns a clone, which counts them.
-    plans: Arc<()>,
+    plans: HistoryPlans,
+    backlog: Backlog,
     pub(super) disk_waits: DiskWaits,
     /// The revisions of revision reads that the hub has not reached yet, each with the watcher to notify.
     revision_reads: BTreeSet<(i64, WatcherKey)>,
@@ -101,16 +105,6 @@ struct Stream<O> {
     prefix_watchers: Option<PrefixWatchers>,
 }
 
-/// The synced watchers of changed keys. The watchers of a range share one list of changes, because a list for each
-/// watcher would exhaust the memory if a transaction deletes many keys that many clients watch.
-#[derive(Default)]
-struct Matches {
-    /// Lists of indexes into `Changes::list`: one for each watched key or range that has changed.
-    lists: Vec<Vec<usize>>,
-    /// The sorted watchers, each with the index of its list in `lists`.
-    watchers: Vec<(WatcherKey, usize)>,
-}
-
 struct Watcher {
     options: WatchOptions,
     /// The next revision for the watcher. All events before it have been sent.
@@ -122,7 +116,9 @@ struct Watcher {
     /// The revision of the last progress notification, or of the last events that were sent without lag.
     reported: i64,
     /// `None` unless the watcher lags.
-    cursor: Option<Box<Cursor>>,
+    cursor: Option<Box<HistoryCursor>>,
+    /// `None` unless the watcher lags because of its previous values.
+    claim: Option<Claim>,
 }
 
 impl<O: WatchOutbox> Hub<O> {
@@ -130,11 +126,11 @@ impl<O: WatchOutbox> Hub<O> {
         Self {
             streams: BTreeMap::new(),
             blocked: BTreeSet::new(),
-            keys: HashMap::new(),
-            ranges: WatchedRanges::default(),
-            lagging: VecDeque::new(),
+            synced: Synced::default(),
+            lagging: Lagging::default(),
             past: None,
-            plans: Arc::default(),
+            plans: HistoryPlans::default(),
+            backlog: Backlog::default(),
             disk_waits: DiskWaits::default(),
             revision_reads: BTreeSet::new(),
             repetitions: BTreeMap::new(),
@@ -173,13 +169,11 @@ impl<O: WatchOutbox> Hub<O> {
         let Some(stream) = self.streams.remove(&id) else { return };
         self.watchers -= stream.watchers.len();
         for (watch_id, watcher) in &stream.watchers {
-            self.remove_synced((id, *watch_id), &watcher.options);
+            self.synced.remove((id, *watch_id), &watcher.options);
+            self.lagging.remove((id, *watch_id));
             if let Some(prefix_watchers) = &stream.prefix_watchers {
                 prefix_watchers.remove((id, *watch_id), &watcher.options);
             }
-        }
-        if stream.watchers.values().any(|watcher| !watcher.synced) {
-            self.lagging.retain(|watcher| watcher.0 != id);
         }
     }
 
@@ -218,9 +212,9 @@ impl<O: WatchOutbox> Hub<O> {
                 let revision = self.revision;
                 stream.send(WatchItem::Canceled { watch_id, revision, compact_revision: 0 });
                 if watcher.synced {
-                    self.remove_synced((id, watch_id), &watcher.options);
+                    self.synced.remove((id, watch_id), &watcher.options);
                 } else {
-                    self.lagging.retain(|watcher| *watcher != (id, watch_id));
+                    self.lagging.remove((id, watch_id));
                 }
             }
             Command::Progress => self.send_requested_progress(id),
@@ -272,6 +266,7 @@ impl<O: WatchOutbox> Hub<O> {
             had_events: false,
             reported: 0,
             cursor: None,
+            claim: None,
         };
         stream.watchers.insert(watch_id, watcher);
         if let Some(prefix_watchers) = &stream.prefix_watchers {
@@ -279,9 +274,9 @@ impl<O: WatchOutbox> Hub<O> {
         }
         self.watchers += 1;
         if synced {
-            self.add_synced((id, watch_id), &options);
+            self.synced.add((id, watch_id), &options);
         } else {
-            self.lagging.push_back((id, watch_id));
+            self.lagging.push((id, watch_id));
         }
         if start - revision > FAR_AHEAD_REVISIONS {
             self.warn_far_ahead(start);
@@ -302,52 +297,11 @@ impl<O: WatchOutbox> Hub<O> {
         }
     }
 
-    fn add_synced(&mut self, watcher_key: WatcherKey, options: &WatchOptions) {
-        if options.range_end.is_empty() {
-            self.keys.entry(options.key.clone()).or_default().insert(watcher_key);
-        } else {
-            self.ranges.add((options.key.clone(), options.range_end.clone()), watcher_key);
-        }
-    }
-
-    fn remove_synced(&mut self, watcher_key: WatcherKey, options: &WatchOptions) {
-        if options.range_end.is_empty() {
-            if let Some(watchers) = self.keys.get_mut(&options.key) {
-                watchers.remove(&watcher_key);
-                if watchers.is_empty() {
-                    self.keys.remove(&options.key);
-                }
-            }
-        } else {
-            self.ranges.remove(&(options.key.clone(), options.range_end.clone()), watcher_key);
-        }
-    }
-
-    /// Finds the synced watchers of the changed keys.
-    fn matches(&self, changes: &Changes) -> Matches {
-        let mut matches = Matches::default();
-        // For each set of watchers, the index of its list in `matches.lists`. The address of a set identifies it.
-        let mut indexes = BTreeMap::new();
-        for (at, change) in changes.list.iter().enumerate() {
-            let of_key = self.keys.get(&change.key).into_iter();
-            for watchers in of_key.chain(self.ranges.matching(&change.key)) {
-                let index = *indexes.entry(std::ptr::from_ref(watchers)).or_insert_with(|| {
-                    let index = matches.lists.len();
-                    matches.lists.push(Vec::new());
-                    matches.watchers.extend(watchers.iter().map(|watcher| (*watcher, index)));
-                    index
-                });
-                matches.lists[index].push(at);
-            }
-        }
-        // Equal lists get the same index, so that their watchers share the events.
-        let mut first_equal = BTreeMap::new();
-        let lists = matches.lists.iter().enumerate();
-        let new_indexes: Vec<usize> =
-            lists.map(|(index, list)| *first_equal.entry(list).or_insert(index)).collect();
-        matches.watchers.iter_mut().for_each(|(_, index)| *index = new_indexes[*index]);
-        matches.watchers.sort_unstable();
-        matches
+    /// Handles the changes of a batch of entries. `compacted` is the compact revision, and `view` the state after them.
+    pub(crate) fn batch_applied(&mut self, batch: &[Arc<Changes>], compacted: i64, view: &View) {
+        self.compacted(compacted);
+        batch.iter().for_each(|changes| self.changed(changes, view));
+        self.send_read_progress();
     }
 
     /// Handles a transaction that has changed keys: sends the changes to the synced watchers. `view` is the state after
@@ -362,7 +316,7 @@ impl<O: WatchOutbox> Hub<O> {
             // The revision was raised. Watchers that have waited for a skipped revision are canceled in their turns.
             self.make_lagging(first_skipped, first_skipped + 1);
         }
-        let matches = self.matches(changes);
+        let matches = self.synced.matches(changes);
         let mut all_events: BTreeMap<(usize, EventFilter), Option<Arc<WatchEvents>>> =
             BTreeMap::new();
         for ((id, watch_id), list_index) in matches.watchers {
@@ -374,7 +328,7 @@ impl<O: WatchOutbox> Hub<O> {
             let filter = watcher.options.event_filter(&stream.outbox);
             let events = all_events.entry((list_index, filter)).or_insert_with(|| {
                 let matching = matches.lists[list_index].iter().map(|at| &changes.list[*at]);
-                let accepted = matching.filter(|change| filter.accepts(change.tombstone));
+                let accepted = matching.filter(|change| filter.kinds.include(change.tombstone));
                 if filter.needs_parts(accepted.clone().map(|change| change.previous)) {
                     return None;
                 }
@@ -411,11 +365,12 @@ impl<O: WatchOutbox> Hub<O> {
             } else {
                 watcher.synced = false;
                 watcher.advance_to(revision);
-                let options = watcher.options.clone();
-                self.remove_synced((id, watch_id), &options);
-                self.lagging.push_back((id, watch_id));
+                watcher.claim = events.is_none().then(|| self.backlog.claim());
+                self.synced.remove((id, watch_id), &watcher.options);
+                self.lagging.push((id, watch_id));
             }
         }
+        self.backlog.push(changes);
     }
 
     /// Handles the replacement of the store by a snapshot. The snapshot can contain changes that were not passed to
@@ -427,6 +382,7 @@ impl<O: WatchOutbox> Hub<O> {
         }
         let first_missed = self.revision + 1;
         (self.revision, self.compacted) = (revision, compacted);
+        self.backlog.clear();
         self.make_lagging(first_missed, i64::MIN);
     }
 
@@ -444,8 +400,8 @@ impl<O: WatchOutbox> Hub<O> {
             }
         }
         for (watcher_key, options) in now_lagging {
-            self.remove_synced(watcher_key, &options);
-            self.lagging.push_back(watcher_key);
+            self.synced.remove(watcher_key, &options);
+            self.lagging.push(watcher_key);
         }
     }
 
@@ -460,6 +416,7 @@ impl<O: WatchOutbox> Hub<O> {
         if self.lagging.is_empty() {
             self.past = None;
         }
+        self.backlog.keep_if_claimed();
         let Self { streams, blocked, .. } = self;
         blocked.retain(|id| streams.get_mut(id).is_some_and(|stream| !stream.flush()));
     }
@@ -507,8 +464,7 @@ impl Watcher {
 /// The options that determine which changes a watcher receives, and with which content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct EventFilter {
-    puts: bool,
-    deletes: bool,
+    kinds: ChangeKinds,
     prev_kv: bool,
     /// Whether a response with many previous values is sent in parts.
     parts: bool,
@@ -517,13 +473,8 @@ struct EventFilter {
 impl WatchOptions {
     fn event_filter(&self, outbox: &impl WatchOutbox) -> EventFilter {
         let parts = self.prev_kv && self.fragment && outbox.accepts_parts();
-        EventFilter { puts: !self.no_put, deletes: !self.no_delete, prev_kv: self.prev_kv, parts }
-    }
-}
-
-impl EventFilter {
-    fn accepts(self, tombstone: bool) -> bool {
-        if tombstone { self.deletes } else { self.puts }
+        let kinds = ChangeKinds { puts: !self.no_put, deletions: !self.no_delete };
+        EventFilter { kinds, prev_kv: self.prev_kv, parts }
     }
 }
 

@@ -1,12 +1,16 @@
 //! The queue of the watch thread, with a sender for the apply stage ([`ChangesSender`]) and one for the watch streams
 //! of clients ([`Watches`]).
+//!
+//! While the thread sleeps without work, it lends its hub to the apply stage ([`IdleHub`]). That stage then sends a few small
+//! events itself, before the responses to their writes. This is less work than waking the thread.
 
-use super::hub::Command;
+use super::hub::{Command, Hub};
 use super::ranges::WatcherKey;
 use super::revision_reads::PrefixWatchers;
 use super::{WatchOptions, WatchOutbox};
+use crate::damage::records::without_waits;
 use crate::queues::wakeup::WakingSender;
-use crate::sync::{AtomicUsize, Parker, Receiver, bounded};
+use crate::sync::{AtomicUsize, Mutex, Parker, Receiver, bounded};
 use api::etcdserverpb::RangeRequest;
 use mvcc::{Changes, View};
 use std::sync::atomic::{AtomicU64, Ordering, fence};
@@ -29,8 +33,13 @@ pub(super) fn channel(parker: &Parker) -> (Watches, ChangesSender, Receiver<Inpu
     let inputs = WakingSender::new(sender, parker);
     let streams = OpenStreams::default();
     let watches = Watches { inputs: inputs.clone(), ids: Arc::default(), streams: streams.clone() };
-    (watches, ChangesSender { inputs, streams: streams.clone() }, receiver, streams)
+    let idle_hub = Arc::new(Mutex::new(None));
+    (watches, ChangesSender { inputs, streams: streams.clone(), idle_hub }, receiver, streams)
 }
+
+/// The hub, while its thread sleeps. The thread takes it back before it reads the queue. So if the hub is here and the queue
+/// is empty, all earlier inputs are processed.
+pub(super) type IdleHub = Arc<Mutex<Option<Hub<Box<dyn WatchOutbox>>>>>;
 
 /// The number of open watch streams. While it is 0, the apply stage sends no changes to the watch thread, which would
 /// otherwise wake up for each write. The first stream then starts from the published state, the latest [`View`].
@@ -142,6 +151,7 @@ impl Wake for Watches {
 pub(crate) struct ChangesSender {
     pub(super) inputs: WakingSender<Input>,
     streams: OpenStreams,
+    pub(super) idle_hub: IdleHub,
 }
 
 impl ChangesSender {
@@ -153,10 +163,31 @@ impl ChangesSender {
         compacted: i64,
         view: impl FnOnce() -> View,
     ) {
-        if self.streams.exist() {
-            // The thread may have exited, and then there are no watchers.
-            let _ = self.inputs.send(Input::Changed { changes, compacted, view: view() });
+        if !self.streams.exist() {
+            return;
         }
+        let view = view();
+        if !self.send_events(&changes, compacted, &view) {
+            // The thread may have exited, and then there are no watchers.
+            let _ = self.inputs.send(Input::Changed { changes, compacted, view });
+        }
+    }
+
+    /// Sends the events of a batch on this thread, if the hub is idle and that is quick. Otherwise, returns false.
+    fn send_events(&self, batch: &[Arc<Changes>], compacted: i64, view: &View) -> bool {
+        let Ok(mut idle_hub) = self.idle_hub.try_lock() else { return false };
+        let Some(hub) = idle_hub.as_mut() else { return false };
+        // Compat: etcd's tests delay events at this failpoint, and expect that writes continue.
+        let is_delayed = failpoint::is_enabled("beforeSendWatchResponse");
+        if !self.inputs.is_empty() || is_delayed || !hub.is_quick(batch, view) {
+            return false;
+        }
+        without_waits(|| hub.batch_applied(batch, compacted, view));
+        if hub.has_lagging() {
+            // If the queue is full, the thread is awake anyway.
+            let _ = self.inputs.try_send(Input::Room);
+        }
+        true
     }
 
     /// Reports that a snapshot has replaced the store.

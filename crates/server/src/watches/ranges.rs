@@ -50,16 +50,16 @@ impl WatchedRanges {
 
     /// Returns the watchers of each range that contains `key`.
     pub(super) fn matching(&self, key: &[u8]) -> impl Iterator<Item = &BTreeSet<WatcherKey>> {
-        let contains = move |(from, end): &Range| *from <= *key && (end[..] == [0] || *key < **end);
+        let contains = move |(_, end): &Range| end[..] == [0] || *key < **end;
         let matching = self.candidates(key).filter(move |(range, _)| contains(range));
         matching.map(|(_, watchers)| watchers)
     }
 
-    /// Returns the ranges whose common prefix is a prefix of the key.
+    /// Returns the ranges whose common prefix is a prefix of the key, and that do not start after it.
     fn candidates(&self, key: &[u8]) -> impl Iterator<Item = (&Range, &BTreeSet<WatcherKey>)> {
         let ranges =
             self.by_prefix.iter().filter_map(move |(len, prefixes)| prefixes.get(key.get(..*len)?));
-        ranges.flatten()
+        ranges.flat_map(move |ranges| ranges.iter().take_while(move |((from, _), _)| *from <= *key))
     }
 }
 
@@ -97,7 +97,8 @@ mod tests {
         assert_eq!(stream_ids("user/420"), [101, 100]);
         assert_eq!(stream_ids("user"), [0; 0]);
         // Of the 102 ranges, only those with the common prefixes "", "user" and "user/42" are compared.
-        assert_eq!(ranges.candidates(b"user/42/a").count(), 3);
+        assert_eq!(ranges.candidates(b"user/42/b").count(), 3);
+        assert_eq!(ranges.candidates(b"user/42/a").count(), 2, "one starts after this key");
     }
 
     #[test]

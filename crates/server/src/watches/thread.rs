@@ -6,15 +6,15 @@
 //! *wait* in the hub while the outbox is full.
 
 use super::hub::{DiskWaits, Hub, REPETITION_INTERVAL};
-use super::inbox::{self, Input, OpenStreams, WATCH_INPUTS_MAX};
+use super::inbox::{self, IdleHub, Input, OpenStreams, WATCH_INPUTS_MAX};
 use super::{ChangesSender, WatchOutbox, Watches};
 use crate::background::thread;
 use crate::damage::records::forbid_waits_on_this_thread;
 use crate::metrics::{Metrics, WatchMetrics};
 use crate::queues::wakeup::receive;
 use crate::shared::Shared;
-use crate::sync::{JoinHandle, Parker, Receiver};
-use crossbeam_channel::RecvTimeoutError;
+use crate::sync::{JoinHandle, Parker, Receiver, lock};
+use crossbeam_channel::{RecvTimeoutError, TryRecvError};
 use mvcc::{Read as _, Views};
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
@@ -34,6 +34,7 @@ pub(crate) struct HubStage {
     pub(super) inputs: Receiver<Input>,
     pub(super) parker: Parker,
     pub(super) streams: OpenStreams,
+    pub(super) idle_hub: IdleHub,
     /// The time of the next attempt to send past events, while the outboxes of all lagging watchers are full.
     pub(super) retry_at: Option<Instant>,
 }
@@ -54,6 +55,7 @@ pub(crate) fn stage(
         inputs,
         parker,
         streams,
+        idle_hub: Arc::clone(&changes.idle_hub),
         retry_at: None,
     };
     (watches, changes, stage)
@@ -73,9 +75,7 @@ impl HubStage {
         for input in first.into_iter().chain(inputs.try_iter().take(WATCH_INPUTS_MAX.get())) {
             match input {
                 Input::Changed { changes, compacted, view } => {
-                    hub.compacted(compacted);
-                    changes.iter().for_each(|changes| hub.changed(changes, &view));
-                    hub.send_read_progress();
+                    hub.batch_applied(&changes, compacted, &view);
                 }
                 Input::Replaced { revision, compacted } => {
                     hub.replaced(revision, compacted);
@@ -128,6 +128,23 @@ impl HubStage {
         self.hub.has_repetitions()
     }
 
+    /// Waits for the next input without a deadline, and lends the hub to the apply stage meanwhile.
+    fn receive_while_idle(&mut self) -> Result<Input, RecvTimeoutError> {
+        loop {
+            match self.inputs.try_recv() {
+                Ok(input) => return Ok(input),
+                Err(TryRecvError::Disconnected) => return Err(RecvTimeoutError::Disconnected),
+                Err(TryRecvError::Empty) => {}
+            }
+            // The apply stage reads only cached records.
+            self.hub.disk_waits = DiskWaits::default();
+            let hub = std::mem::replace(&mut self.hub, Hub::new(0, 0));
+            *lock(&self.idle_hub) = Some(hub);
+            self.parker.park();
+            self.hub = lock(&self.idle_hub).take().expect("only this thread takes the hub");
+        }
+    }
+
     fn run(mut self) {
         let mut repeat_at = None;
         loop {
@@ -137,8 +154,10 @@ impl HubStage {
                 None if self.hub.has_waiting() => Some(Instant::now() + BLOCKED_RETRY),
                 None => None,
             };
-            let deadline = deadline.into_iter().chain(repeat_at).min();
-            let first = receive(&self.inputs, &self.parker, deadline);
+            let first = match deadline.into_iter().chain(repeat_at).min() {
+                None => self.receive_while_idle(),
+                deadline => receive(&self.inputs, &self.parker, deadline),
+            };
             self.hub.disk_waits = DiskWaits::start();
             if matches!(first, Err(RecvTimeoutError::Disconnected))
                 || !self.process_inputs(first.ok())
@@ -245,6 +264,53 @@ mod tests {
             watches.stop();
             thread.join().expect("the watch thread does not panic");
         }
+    }
+
+    #[test]
+    fn an_idle_thread_lets_the_apply_stage_send_a_few_events_itself() {
+        let single = SingleMember::start(crate::config::Config::default());
+        let (watches, changes, stage) = stage(single.member.shared(), 1, 0);
+        let thread = spawn(stage);
+        let (responses, received) = bounded(99);
+        let (is_reading, failed_sends) = (Arc::new(AtomicBool::new(true)), Arc::default());
+        let stream = watches.open(Box::new(LateClient { is_reading, failed_sends, responses }));
+        stream.commands().create(WatchOptions { key: "key".into(), ..<_>::default() });
+        received.recv_timeout(TIMEOUT).expect("the watcher is created");
+        let wait_until_idle = || {
+            // A wake-up for an input that is already processed makes the thread take the hub once more.
+            while (0..1000).any(|_| lock(&changes.idle_hub).is_none()) {
+                std::thread::yield_now();
+            }
+        };
+        let send = |main: i64, bytes: usize| {
+            let change = mvcc::Change {
+                key: "key".into(),
+                revision: backend::Revision { main, sub: 0 },
+                tombstone: false,
+                record: vec![0; bytes].into(),
+                version: 1,
+                lease: 0,
+                previous: None,
+            };
+            let batch = vec![Arc::new(mvcc::Changes { revision: main, list: vec![change] })];
+            changes.send(batch, 0, || single.member.view());
+        };
+        // Events keep their order, whichever thread sends them.
+        let mut immediate = 0;
+        for main in (2..200).step_by(3) {
+            wait_until_idle();
+            send(main, 1);
+            immediate += received.len();
+            send(main + 1, 1 << 20);
+            send(main + 2, 1);
+            for expected in main..main + 3 {
+                let item = received.recv_timeout(TIMEOUT).expect("the event arrives");
+                assert!(matches!(item, WatchItem::Events { revision, .. } if revision == expected));
+            }
+        }
+        assert!(immediate > 55, "{immediate} of 66 events were sent at once");
+        watches.stop();
+        thread.join().expect("the watch thread does not panic");
     }
 
     #[test]

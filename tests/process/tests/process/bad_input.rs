@@ -13,6 +13,7 @@ use quorate_process::raw_client::{Call, RawClient, RawResponse};
 use quorate_process::{Options, Program, Server, TIMEOUT, subject};
 use std::time::{Duration, Instant};
 use testkit::figures;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 const KV: &str = "/etcdserverpb.KV/";
 const LEASE: &str = "/etcdserverpb.Lease/";
@@ -532,4 +533,30 @@ fn a_call_without_a_message_is_rejected() {
     let call = Call { body: Bytes::new(), ..Call::new(&format!("{KV}Range"), &[]) };
     let response = async { RawClient::connect(server.client_address()).await.call(call).await };
     assert_eq!(runtime.block_on(response).expect("the call has a response").code, Some(2));
+}
+
+#[tokio::test]
+async fn input_beyond_a_limit_is_refused_with_that_limit() {
+    if !quorate_process::require_quorate() {
+        return;
+    }
+    let server = Server::start(&subject(), Options::without_sync());
+    let client = client::Client::connect([server.client_address().to_string()]).unwrap();
+    let nested =
+        |levels| (1..levels).fold(client::Txn::new(), |inner, _| client::Txn::new().then(inner));
+    client.txn().then(nested(49)).await.unwrap();
+    let error = client.txn().then(nested(60)).await.unwrap_err().to_string();
+    assert!(error.contains("more than 49 levels"), "{error}");
+
+    let mut socket = tokio::net::TcpStream::connect(server.client_address()).await.unwrap();
+    let upgrade = "GET /v3/watch HTTP/1.1\r\nHost: 127.0.0.1\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+        Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13\r\n\r\n";
+    socket.write_all(upgrade.as_bytes()).await.unwrap();
+    let mut response = vec![0; 1000];
+    assert!(socket.read(&mut response).await.unwrap() > 0);
+    // A masked frame with a text of 5 MiB.
+    let frame = [&[0x81, 0xff][..], &(5_u64 << 20).to_be_bytes(), &vec![b' '; 4 + (5 << 20)]];
+    socket.write_all(&frame.concat()).await.unwrap();
+    let length = socket.read(&mut response).await.unwrap();
+    assert_eq!(response[2..length], [&1009_u16.to_be_bytes()[..], b"max length: 4194304"].concat());
 }

@@ -77,6 +77,56 @@ fn differences_between_revisions_are_found_on_all_pages() {
 }
 
 #[test]
+fn a_difference_skips_equal_keys_and_misses_no_change() {
+    let _limit = PAGE_KEYS.set(2);
+    for seed in 0..30 {
+        let (test_server, mut rng) = (TestServer::start(), testkit::Rng::new(seed));
+        let server = &test_server.server;
+        let old = (0..200).map(|number| server.put(&format!("k{number:03}"), "1")).last().unwrap();
+        let mut changes = std::collections::BTreeMap::new();
+        // With only puts, the search for the next change always succeeds.
+        let has_deletions = seed % 2 == 1;
+        for _ in 0..3 {
+            let key = format!("k{:03}", rng.below(200));
+            changes.insert(key, has_deletions && rng.one_in(2));
+        }
+        let mut expected = String::new();
+        for (key, is_deleted) in changes {
+            if is_deleted {
+                server.delete(&*key);
+                expected += &format!("- \"{key}\" \"1\"\n");
+            } else {
+                server.put(&format!("{key}+"), "2");
+                expected += &format!("+ \"{key}+\" \"2\"\n");
+            }
+        }
+        assert_eq!(test_server.run(&["diff", &old.to_string()], "").output, expected);
+        let requests = server.requests::<RangeRequest>("Range").len();
+        assert!(has_deletions || requests < 100, "{requests} requests with the seed {seed}");
+    }
+}
+
+#[test]
+fn a_tree_counts_the_keys_below_its_depth_without_reading_them() {
+    let _limit = PAGE_KEYS.set(2);
+    let test_server = TestServer::start();
+    for number in 0..100 {
+        test_server.server.put(&format!("/a/{}/{number}", number % 2), "");
+    }
+    for key in ["/a/", "/a/0", "/b"] {
+        test_server.server.put(key, "");
+    }
+    let tree = |args: &[&str]| test_server.succeed(&[&["tree"], args].concat(), "");
+    assert_eq!(tree(&["--depth=2"]), "/\n  a/  0 B  102 keys\n  b  0 B\n");
+    assert_eq!(tree(&["/a/0", "--depth=1"]), "/  51 keys\n");
+    assert_eq!(
+        tree(&["/a/", "--depth=3"]),
+        "/\n  a/  0 B\n    0  0 B\n    0/  50 keys\n    1/  50 keys\n"
+    );
+    assert!(test_server.server.requests::<RangeRequest>("Range").len() < 20);
+}
+
+#[test]
 fn a_completion_shows_keys_up_to_the_limit() {
     let _limit = cli::completion::COMPLETION_KEYS_MAX.set(3);
     let test_server = TestServer::start();

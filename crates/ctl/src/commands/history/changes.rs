@@ -16,6 +16,7 @@ use crate::exit::Exit;
 use api::etcdserverpb::{RangeResponse, WatchResponse};
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
+use api::quoratepb::{HistoryRequest, HistoryResponse};
 use api::version::has_early_progress;
 use client::{Client, Code, Error, EtcdError};
 use std::time::Duration;
@@ -40,17 +41,38 @@ pub(super) struct Changes<'a> {
 }
 
 impl Changes<'_> {
-    /// Appends all changes that are not compacted to `events`, oldest first. If the key existed at the last compaction,
+    /// Returns the revision of the change that is the `count`th last up to revision `last`, so that a read of the latest
+    /// changes can start there. Returns 1 if there are no earlier ones, or if the server cannot tell, as etcd.
+    pub(super) async fn start_of_last(&self, count: usize, last: i64) -> i64 {
+        let before = last.min(self.present.header.unwrap_or_default().revision) + 1;
+        let (key, limit) = (self.key.to_vec().into(), i64::try_from(count).unwrap_or(i64::MAX));
+        let mut request =
+            HistoryRequest { key, before, limit, keys_only: true, serializable: false };
+        while let Ok(HistoryResponse { revisions, more: true, .. }) =
+            self.client.history(&request).await
+            && let Some(oldest) = revisions.last().and_then(|oldest| oldest.kv.as_ref())
+        {
+            request.before = oldest.mod_revision;
+            request.limit -= i64::try_from(revisions.len()).unwrap_or(i64::MAX);
+            if request.limit <= 0 {
+                return request.before;
+            }
+        }
+        1
+    }
+
+    /// Appends the changes from revision `start` on that are not compacted to `events`, oldest first. If the key existed at the last compaction,
     /// the list starts with its value at that time. After an error, the latest changes can be missing.
-    /// Returns the first revision that it has read, which is 1 without a compaction.
+    /// Returns the first revision that it has read, which is `start` without a compaction.
     ///
     /// Whenever the list has grown by a page, `shorten` can take events from it.
     pub(super) async fn read(
         &self,
+        start: i64,
         events: &mut Vec<Event>,
         mut shorten: impl AsyncFnMut(&mut Vec<Event>),
     ) -> Result<i64, Exit> {
-        let (mut first, mut can_restart) = (1, true);
+        let (mut first, mut can_restart) = (start, true);
         loop {
             let shorten = async |events: &mut Vec<Event>| {
                 shorten(events).await;

@@ -174,7 +174,7 @@ async fn progress_requests_are_repeated() {
     let present = client.get("a").await.unwrap();
     let changes =
         Changes { client: &client, key: b"a", present: &present, time_limit: millis(5000) };
-    changes.read(&mut events, async |_| {}).await.expect("the server responds");
+    changes.read(1, &mut events, async |_| {}).await.expect("the server responds");
     assert_eq!((events.len(), start.elapsed()), (2, PROGRESS_INTERVAL * 3));
 }
 
@@ -192,7 +192,7 @@ async fn a_progress_response_of_an_old_etcd_proves_nothing() {
         let changes =
             Changes { client: &client, key: b"a", present: &present, time_limit: millis(5000) };
         assert_eq!(
-            changes.read(&mut Vec::new(), async |_| {}).await.is_ok(),
+            changes.read(1, &mut Vec::new(), async |_| {}).await.is_ok(),
             is_complete,
             "{version}"
         );

@@ -1,6 +1,7 @@
 //! [`Checked`]: the whole input of an import, valid and sorted. The keys are in memory, and the values in a temporary file.
 
-use super::{Entry, LineCounter, Parser, without_position};
+use super::values::without_position;
+use super::{Entry, Parser};
 use crate::Exit;
 use crate::key_text::key_text;
 use crate::progress::Progress;
@@ -9,7 +10,7 @@ use serde_core::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde_json::{Deserializer, Map, Value};
 use std::cell::Cell;
 use std::fs::File;
-use std::io::{self, BufRead, BufWriter, Write as _};
+use std::io::{self, BufRead, BufWriter, Read, Write as _};
 use std::os::unix::fs::FileExt as _;
 
 const LEASE_BYTES: usize = 8;
@@ -30,6 +31,21 @@ pub(super) struct Item {
     pub line: u32,
     pub value_bytes: u32,
     offset: u64,
+}
+
+/// Counts the lines that were read.
+struct LineCounter<'a> {
+    input: Box<dyn BufRead + Send>,
+    line: &'a Cell<usize>,
+}
+
+impl Read for LineCounter<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.input.read(buffer)?;
+        let ends = buffer[..read].iter().filter(|byte| **byte == b'\n').count();
+        self.line.set(self.line.get() + ends);
+        Ok(read)
+    }
 }
 
 fn file_error(error: io::Error) -> Exit {

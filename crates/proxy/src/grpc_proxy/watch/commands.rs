@@ -22,7 +22,7 @@ pub(super) enum Command {
 }
 
 /// The queue of commands for a group. It has no size limit. Each watcher has at most one `Join` or `Return` in the
-/// queue, and adds a `Leave` when it ends. Each progress request adds a `Progress` for each watcher of the client.
+/// queue, and adds a `Leave` when it ends. Each progress request adds one `Progress`.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Commands(Arc<Inner>);
 
@@ -42,6 +42,11 @@ struct Queue {
 impl Commands {
     fn queue(&self) -> MutexGuard<'_, Queue> {
         self.0.queue.lock()
+    }
+
+    /// Returns a number that identifies the group while it exists.
+    pub(super) fn address(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
     }
 
     /// Adds a command to the queue. Returns `None` on success. If the group has ended, returns the rejected command.

@@ -210,10 +210,6 @@ impl Group {
     fn add_progress_request(&mut self, progress: Arc<ProgressRequest>) {
         let requests = &mut self.progress_requests;
         requests.retain(|request| !request.sender.is_closed());
-        // The group receives the request once for each watch of the client.
-        if requests.iter().any(|request| Arc::ptr_eq(request, &progress)) {
-            return;
-        }
         let is_same_client = |index: &usize| requests[*index].sender.same_channel(&progress.sender);
         let client_indices: Vec<usize> = (0..requests.len()).filter(is_same_client).collect();
         if client_indices.len() >= PENDING_PROGRESS_MAX {
@@ -495,6 +491,12 @@ pub(super) struct Membership {
     pub(super) commands: Commands,
     pub(super) number: u64,
     pub(super) phase: Arc<Mutex<Phase>>,
+}
+
+impl Membership {
+    pub(super) fn is_canceled(&self) -> bool {
+        *self.phase.lock() == Phase::Canceled
+    }
 }
 
 impl Drop for Membership {

@@ -12,47 +12,84 @@ use client::pb::watch_request::RequestUnion;
 use client::pb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 use h2::server::SendResponse;
 use net::boxed;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::mpsc::{Sender, channel};
+use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::task::JoinSet;
 
 limits::limit! {
-    /// Maximum number of messages that may wait for a client of the gRPC proxy. If the queue is full, the client's
+    /// Maximum number of messages that may wait for a client of the gRPC proxy with few watches. If the queue is full, the client's
     /// watch leaves its group, and gets its own watch on the cluster. That is additional work for the members, but the
     /// proxy needs no memory for further events that the client has not read.
     pub(super) const PROXY_WATCH_QUEUE_MAX: usize = 1024, random_min 1;
 }
 
+/// The queue of a client with many watches has this many slots for each, because one event can reach all of them at once.
+const SLOTS_PER_WATCH: usize = 4;
+
+/// The size up to which a queue grows.
+const SLOTS_MAX: usize = 1 << 22;
+
+/// The size up to which waiting messages are joined, so that they share a frame of HTTP/2.
+const JOINED_BYTES: usize = 16 << 10;
+
 /// The next `ClientWatch::number`. A number is unique in the proxy, while a watch id is unique only in its stream.
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
 
-/// Serves the stream until the client ends it or disconnects.
+/// Serves the stream until the client cancels it or disconnects. As at a member, its watches continue after the client has
+/// closed its sending side.
 pub(in super::super) async fn serve(
     watches: Arc<Watches>,
     mut requests: Messages,
     mut responder: SendResponse<Bytes>,
 ) {
     let Some(mut stream) = messages::start_response(&mut responder) else { return };
-    let (sender, mut frames) = channel(PROXY_WATCH_QUEUE_MAX.get());
-    let mut stream_watches = StreamWatches::new(watches, sender);
+    let (sender, mut frames) = channel(SLOTS_MAX);
+    let mut stream_watches = StreamWatches::new(watches, sender.clone());
+    // A channel cannot grow, so the slots that the stream does not need yet are reserved.
+    let spare_slots = sender.try_reserve_many(SLOTS_MAX - PROXY_WATCH_QUEUE_MAX.get());
+    let mut spare_slots = spare_slots.expect("the channel is empty");
+    let mut has_requests = true;
     let result = loop {
+        let reads_requests = has_requests && stream_watches.delayed.is_empty();
         tokio::select! {
-            request = requests.next::<WatchRequest>(), if stream_watches.delayed.is_empty() => match request {
-                Ok(Some(request)) => stream_watches.handle(request.request_union),
-                Ok(None) => break Ok(()),
+            request = requests.next::<WatchRequest>(), if reads_requests => match request {
+                Ok(Some(request)) => {
+                    stream_watches.handle(request.request_union);
+                    let needed = stream_watches.memberships.len().saturating_sub(1) * SLOTS_PER_WATCH;
+                    let missing = needed.saturating_sub(SLOTS_MAX - spare_slots.len());
+                    spare_slots.by_ref().take(missing).for_each(drop);
+                }
+                Ok(None) if stream_watches.memberships.is_empty() => break Ok(()),
+                Ok(None) => has_requests = false,
                 Err(status) => break Err(status),
             },
+            _ = poll_fn(|context| stream.poll_reset(context)), if !has_requests => return,
             Some(_) = stream_watches.delayed.join_next() => {}
             Some(frame) = frames.recv() => {
-                if !messages::send(&mut stream, frame).await {
+                if !messages::send(&mut stream, joined(frame, &mut frames)).await {
                     return;
                 }
             }
         }
     };
     messages::finish(&mut stream, result);
+}
+
+/// Appends the next waiting messages to a small one.
+fn joined(first: Bytes, frames: &mut Receiver<Bytes>) -> Bytes {
+    if first.len() >= JOINED_BYTES || frames.is_empty() {
+        return first;
+    }
+    let mut all = Vec::from(first);
+    while all.len() < JOINED_BYTES
+        && let Ok(frame) = frames.try_recv()
+    {
+        all.extend_from_slice(&frame);
+    }
+    all.into()
 }
 
 /// The watches of a stream, each of which belongs to a group.
@@ -88,14 +125,17 @@ impl StreamWatches {
     }
 
     fn handle(&mut self, request: Option<RequestUnion>) {
-        // The client can use the ids of canceled watches again.
-        self.memberships.retain(|_, membership| *membership.phase.lock() != Phase::Canceled);
         match request {
             Some(RequestUnion::CreateRequest(request)) => self.create(request),
             Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id),
             Some(RequestUnion::ProgressRequest(_)) => self.request_progress(),
             None => {}
         }
+    }
+
+    /// Removes the watches that their groups have canceled. This visits all watches.
+    fn remove_canceled(&mut self) {
+        self.memberships.retain(|_, membership| !membership.is_canceled());
     }
 
     fn cancel(&mut self, id: i64) {
@@ -128,6 +168,11 @@ impl StreamWatches {
     }
 
     fn create(&mut self, request: WatchCreateRequest) {
+        if self.memberships.len() == self.memberships.capacity() {
+            self.remove_canceled();
+            // The next visit is due only after as many further watches.
+            self.memberships.reserve(self.memberships.len());
+        }
         let id = match request.watch_id {
             // The client lets the proxy choose the id.
             0 => {
@@ -137,7 +182,8 @@ impl StreamWatches {
                 self.next_id += 1;
                 self.next_id - 1
             }
-            id if self.memberships.contains_key(&id) => {
+            // The client can use the ids of canceled watches again.
+            id if self.memberships.get(&id).is_some_and(|used| !used.is_canceled()) => {
                 // Compat: -1 is etcd's id for a response that belongs to no watch.
                 let cancel_reason =
                     "mvcc: duplicate watch ID provided on the WatchStream".to_owned();
@@ -179,12 +225,13 @@ impl StreamWatches {
 
     /// Passes a progress request to the groups of all watches. The response has the lowest revision that a group
     /// reports, and is sent when the last reference to the `ProgressRequest` is dropped.
-    fn request_progress(&self) {
+    fn request_progress(&mut self) {
+        self.remove_canceled();
         let progress = ProgressRequest::new(self.progress_generation.clone(), self.sender.clone());
         let progress = Arc::new(progress);
-        for membership in self.memberships.values() {
-            let has_failed =
-                membership.commands.push(Command::Progress(Arc::clone(&progress))).is_some();
+        let (all, mut asked) = (self.memberships.values(), HashSet::new());
+        for group in all.map(|one| &one.commands).filter(|group| asked.insert(group.address())) {
+            let has_failed = group.push(Command::Progress(Arc::clone(&progress))).is_some();
             if has_failed {
                 progress.suppress();
             }

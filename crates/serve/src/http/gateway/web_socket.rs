@@ -29,6 +29,9 @@ limits::limit! {
     const WEB_SOCKET_MESSAGES_MAX: usize = 2, random_min 1;
 }
 
+/// The time in which a client can read why its message was refused.
+const REFUSAL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+
 /// The name of the cookie with a token.
 const COOKIE: &str = "token";
 
@@ -137,8 +140,10 @@ async fn serve<S>(
 ) where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
 {
-    let (mut out, incoming) = socket.split();
-    let (body, read_messages) = message_body(incoming);
+    let (mut out, mut incoming) = socket.split();
+    let mut has_failed = false;
+    let messages = incoming.by_ref().inspect(|message| has_failed = message.is_err());
+    let (body, read_messages) = message_body(messages);
     let mut request = head.map(|()| body);
     *request.method_mut() = http::Method::POST;
     let respond = async {
@@ -164,6 +169,20 @@ async fn serve<S>(
         _ = respond => {}
         () = caller.connection.must_close() => {}
     }
+    if has_failed && let Ok(socket) = incoming.reunite(out) {
+        // An error means that the client has disconnected, or is too slow.
+        drop(tokio::time::timeout(REFUSAL_TIMEOUT, refuse(socket)).await);
+    }
+}
+
+/// Sends the closing frame that the library has queued for an invalid message, which names the limit of a large one. Then
+/// discards the rest of that message, because closing a socket with unread data would also destroy the frame.
+async fn refuse<S>(mut socket: WebSocketStream<S>) -> Result<u64, tokio_websockets::Error>
+where
+    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
+{
+    socket.flush().await?;
+    Ok(tokio::io::copy(socket.get_mut(), &mut tokio::io::sink()).await?)
 }
 
 /// Splits a response into lines. Only new data is searched for a line feed. The response to a unary call is one long

@@ -11,7 +11,7 @@ use crate::call::resources::BudgetedResponse;
 use crate::grpc::large_message::Delivered;
 use crate::methods::Method;
 use crate::services::{kv, lease};
-use crate::status::{read_status, status};
+use crate::status::read_status;
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
@@ -242,7 +242,7 @@ impl Undo<'_> {
     async fn process(&mut self, mut changes: Vec<Change>) -> Result<(), Status> {
         if self.dry_run {
             self.remove_skipped(&mut changes, self.policy).await?;
-            self.resolve_leases(&mut changes).await?;
+            self.resolve_leases(&mut changes);
         } else if let Some(revision) = self.write(&mut changes).await? {
             self.response.header.get_or_insert_default().revision = revision;
         }
@@ -275,7 +275,7 @@ impl Undo<'_> {
         let started = Instant::now();
         loop {
             self.remove_skipped(changes, policy).await?;
-            let leases = self.resolve_leases(changes).await?;
+            let leases = self.resolve_leases(changes);
             if changes.is_empty() {
                 return Ok(None);
             }
@@ -326,14 +326,9 @@ impl Undo<'_> {
     /// If a range is restored, also removes the deleted keys whose lease no longer exists from `changes`. Such a key,
     /// for example a lock, belonged to a process that has ended, and would stay forever without a lease. If the
     /// request has a single key whose lease no longer exists, the key is restored without a lease.
-    async fn resolve_leases(&mut self, changes: &mut Vec<Change>) -> Result<HashSet<i64>, Status> {
-        let needed: HashSet<i64> = changes.iter().filter_map(Change::old_lease).collect();
-        if needed.is_empty() {
-            return Ok(needed);
-        }
-        let leases = self.call.server().leases().await.map_err(status)?;
-        let leases: HashSet<i64> =
-            leases.into_iter().filter(|lease| needed.contains(lease)).collect();
+    fn resolve_leases(&mut self, changes: &mut Vec<Change>) -> HashSet<i64> {
+        let needed = changes.iter().filter_map(Change::old_lease);
+        let leases: HashSet<i64> = needed.filter(|id| self.call.server().has_lease(*id)).collect();
         if self.is_range {
             let has_ended = |lease| !leases.contains(&lease);
             for change in changes.extract_if(.., |change| change.old_lease().is_some_and(has_ended))
@@ -341,7 +336,7 @@ impl Undo<'_> {
                 record_skipped(&mut self.response.expired, change.key);
             }
         }
-        Ok(leases)
+        leases
     }
 
     /// Removes locks and busy keys from `changes`, and names them in the response. Fails at a busy key if `policy`

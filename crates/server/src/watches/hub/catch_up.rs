@@ -8,8 +8,10 @@ use std::sync::Arc;
 
 /// The result of a watcher's turn.
 enum Turn {
-    /// The stream has no space, or a record waits for its repair.
+    /// The stream has no space.
     Blocked,
+    /// A record waits for its repair.
+    Damaged,
     /// The watcher has advanced, and needs another turn.
     Advanced,
     /// The watcher no longer lags.
@@ -30,17 +32,25 @@ impl Watcher {
 impl<O: WatchOutbox> Hub<O> {
     /// Sends past events to the next lagging watcher whose outbox has space. Returns false if there is no such watcher.
     pub(crate) fn catch_up(&mut self, view: &View) -> bool {
-        (0..self.lagging.len()).any(|_| {
-            let next = self.lagging.pop_front();
-            next.is_some_and(|watcher_key| self.catch_up_one(watcher_key, view))
+        (0..self.lagging.stream_count()).any(|_| {
+            let Some((id, watchers)) = self.lagging.next_stream() else { return false };
+            let mut turns = (0..watchers).map(|_| self.catch_up_one(id, view));
+            let turn = turns.find(|turn| !matches!(turn, Turn::Damaged));
+            matches!(turn, Some(Turn::Advanced | Turn::Last))
         })
     }
 
-    /// Gives a turn to a watcher that `catch_up` has taken from `lagging`. Returns false if it is blocked.
-    fn catch_up_one(&mut self, watcher_key: WatcherKey, view: &View) -> bool {
+    /// Gives a turn to the next lagging watcher of a stream. A response that is partly sent comes first.
+    fn catch_up_one(&mut self, id: u64, view: &View) -> Turn {
+        let unfinished = self.streams.get(&id).and_then(|stream| stream.unfinished.as_ref());
+        let watch_id = unfinished.map(|response| response.watch_id);
+        let Some(watch_id) = watch_id.or_else(|| self.lagging.first_watcher(id)) else {
+            return Turn::Blocked;
+        };
+        let watcher_key = (id, watch_id);
         failpoint::hit("beforeSyncWatchers");
         let turn = match self.send_past_events(watcher_key, view) {
-            Err(error) if error.is_damage() && view.reader().is_repairing() => Ok(Turn::Blocked),
+            Err(error) if error.is_damage() && view.reader().is_repairing() => Ok(Turn::Damaged),
             // The repair may have ended after the read.
             Err(error) if error.is_damage() => self.send_past_events(watcher_key, view),
             turn => turn,
@@ -49,10 +59,12 @@ impl<O: WatchOutbox> Hub<O> {
             self.cancel_unreadable(watcher_key, &error, view);
             Turn::Last
         });
-        if !matches!(turn, Turn::Last) {
-            self.lagging.push_back(watcher_key);
+        match turn {
+            Turn::Blocked => {}
+            Turn::Damaged | Turn::Advanced => self.lagging.push(watcher_key),
+            Turn::Last => self.lagging.remove(watcher_key),
         }
-        !matches!(turn, Turn::Blocked)
+        turn
     }
 
     fn send_past_events(&mut self, watcher_key: WatcherKey, view: &View) -> mvcc::Result<Turn> {
@@ -79,15 +91,16 @@ impl<O: WatchOutbox> Hub<O> {
             self.past.take().filter(|past| past.is_for(watcher, filter, compacted, revision));
         let past = self.past.insert(match cached {
             Some(past) => past,
-            None => PastEvents::read(
-                watcher,
-                filter,
-                view,
-                compacted,
-                revision,
-                &self.plans,
-                &mut self.disk_waits,
-            )?,
+            None => {
+                let (plans, waits) = (&mut self.plans, &mut self.disk_waits);
+                match PastEvents::read(watcher, filter, view, compacted, revision, plans, waits) {
+                    Err(mvcc::Error::Compacted) if watcher.claim.is_some() => {
+                        PastEvents::of_backlog(watcher, filter, &self.backlog, compacted, revision)
+                            .ok_or(mvcc::Error::Compacted)?
+                    }
+                    read => read?,
+                }
+            }
         });
         let events = Arc::clone(&past.events);
         if past.needs_parts {
@@ -110,9 +123,8 @@ impl<O: WatchOutbox> Hub<O> {
         }
         watcher.advance_to(self.revision + 1);
         watcher.synced = true;
-        watcher.cursor = None;
-        let options = watcher.options.clone();
-        self.add_synced(watcher_key, &options);
+        (watcher.cursor, watcher.claim) = (None, None);
+        self.synced.add(watcher_key, &watcher.options);
         Ok(Turn::Last)
     }
 
@@ -139,7 +151,7 @@ impl<O: WatchOutbox> Hub<O> {
         };
         let Some(stream) = self.streams.get_mut(&id) else { return };
         if let Some(watcher) = stream.watchers.get_mut(&watch_id) {
-            watcher.cursor = None;
+            (watcher.cursor, watcher.claim) = (None, None);
         }
         stream.unfinished.take_if(|response| response.watch_id == watch_id);
         stream.send(WatchItem::Canceled { watch_id, revision: 0, compact_revision });

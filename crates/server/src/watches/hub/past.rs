@@ -1,9 +1,12 @@
 //! Reads past events from the store, for watchers that lag.
 
+use super::backlog::Backlog;
 use super::{DiskWaits, EventFilter, Watcher, read_previous};
 use crate::watches::{WatchEvent, WatchEvents};
 use bytes::Bytes;
-use mvcc::{HistoryCursor, KeyRange, PastChange, Read as _, View};
+use mvcc::{
+    BatchSize, HistoryCursor, HistoryPlans, KeyRange, PastChange, Read as _, Selection, View,
+};
 use std::sync::Arc;
 
 limits::limit! {
@@ -18,13 +21,6 @@ limits::limit! {
 const GROUP_CHANGES: usize = 16;
 /// The changes whose records are requested from the disk at once. The writes of the log share its queue.
 const PREFETCHED_CHANGES: usize = 128;
-
-#[derive(Default)]
-pub(super) struct Cursor {
-    history: HistoryCursor,
-    /// A clone of `Hub::plans`, while there is a plan.
-    plan: Option<Arc<()>>,
-}
 
 /// A batch of the events that a watcher has missed. The hub caches the last batch. Other watchers often need the same
 /// one, because many clients resume their watches at the same revision when they connect again.
@@ -52,29 +48,23 @@ impl PastEvents {
         view: &View,
         compacted: i64,
         to: i64,
-        plans: &Arc<()>,
+        plans: &mut HistoryPlans,
         waits: &mut DiskWaits,
     ) -> mvcc::Result<Self> {
         let (options, from) = (&watcher.options, watcher.next);
         if from < compacted {
             return Err(mvcc::Error::Compacted);
         }
-        let range = KeyRange::new(&options.key, &options.range_end);
         // Read only up to the hub's revision `to`: once the watcher is synced, `Hub::changed` sends it the later
         // changes.
-        let cursor = watcher.cursor.get_or_insert_default();
-        cursor.plan = None;
-        let past = cursor.history.read_within(
-            view,
-            range,
-            (from, to),
-            WATCH_CATCH_UP_CHANGES.get(),
-            WATCH_CATCH_UP_BYTES.get(),
-            Arc::strong_count(plans),
-        )?;
-        cursor.plan = cursor.history.has_plan().then(|| Arc::clone(plans));
-        let wanted: Vec<_> =
-            past.changes.into_iter().filter(|change| filter.accepts(change.tombstone)).collect();
+        let cursor = watcher.cursor.get_or_insert_with(|| {
+            let (key, range_end) = (options.key.clone(), options.range_end.clone());
+            Box::new(HistoryCursor::new(Selection { key, range_end, kinds: filter.kinds }))
+        });
+        let size =
+            BatchSize { changes: WATCH_CATCH_UP_CHANGES.get(), bytes: WATCH_CATCH_UP_BYTES.get() };
+        let past = cursor.read(view, (from, to), size, plans)?;
+        let wanted = past.changes;
         let needs_parts = filter.needs_parts(wanted.iter().map(|change| change.previous));
         let events = read_events(&wanted, filter.prev_kv && !needs_parts, view, waits)?;
         let next = wanted.get(events.len()).map(|unread| unread.revision.main).or(past.next);
@@ -89,6 +79,25 @@ impl PastEvents {
             needs_parts,
             next,
         })
+    }
+
+    /// Like [`PastEvents::read`], for events that a compaction has removed from the store. Returns `None` unless the
+    /// backlog has them.
+    pub(super) fn of_backlog(
+        watcher: &Watcher,
+        filter: EventFilter,
+        backlog: &Backlog,
+        compacted: i64,
+        to: i64,
+    ) -> Option<Self> {
+        let (key, range_end) = (watcher.options.key.clone(), watcher.options.range_end.clone());
+        let (from, keys) = (watcher.next, KeyRange::new(&key, &range_end));
+        let bytes_max = usize::try_from(WATCH_CATCH_UP_BYTES.get()).unwrap_or(usize::MAX);
+        // A compaction can also have started during the read of the store, so the batch has at least one revision.
+        let revisions = (from, compacted.max(from + 1));
+        let (events, next) = backlog.events(keys, filter, revisions, bytes_max)?;
+        let events = WatchEvents::new(events);
+        Some(Self { key, range_end, filter, from, to, compacted, events, needs_parts: false, next })
     }
 
     /// Returns true if [`PastEvents::read`] would return the same for these arguments. `to` is the hub's revision,

@@ -7,6 +7,7 @@ mod parts;
 mod progress;
 mod watchers;
 
+use super::backlog::WATCH_BACKLOG_BYTES;
 use super::past::{WATCH_CATCH_UP_BYTES, WATCH_CATCH_UP_CHANGES};
 use super::*;
 use crate::simulated::testing::SingleMember;
@@ -79,6 +80,7 @@ impl Watching {
             inputs,
             parker,
             streams,
+            idle_hub: Arc::clone(&changes.idle_hub),
             retry_at: None,
         };
         Self { stage, changes, client, store, flusher, mvcc }

@@ -201,3 +201,21 @@ async fn an_undo_from_a_file_shows_differences_and_names_encryption_keys() {
         assert_eq!((text.matches("\"retired\"").count(), code), (1, Some(0)), "{text}");
     }
 }
+
+#[tokio::test]
+async fn the_end_of_a_long_history_is_read_alone() {
+    let server = Server::start(&subject(), Options::without_sync());
+    let client = connect(&server);
+    for number in 0..200 {
+        client.put("k", number.to_string()).await.unwrap();
+    }
+    client.delete("k").await.unwrap();
+    check_output(&server, "history k --limit=2", "201      PUT     \"199\"\n202      DELETE\n");
+    check_output(&server, "revert k", "Restored the value of revision 201\n");
+    assert_eq!(client.get("k").await.unwrap().kvs[0].value, "199");
+    let metrics = ureq::get(format!("http://{}/metrics", server.client_address())).call();
+    let metrics = metrics.unwrap().into_body().read_to_string().unwrap();
+    let events =
+        metrics.lines().find_map(|line| line.strip_prefix("etcd_debugging_mvcc_events_total "));
+    assert!(events.unwrap().parse::<u32>().unwrap() < 30, "{events:?} events were sent");
+}

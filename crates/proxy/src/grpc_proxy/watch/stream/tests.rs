@@ -6,6 +6,7 @@
 //! A *separate watch* is a watch at a member for a single client. The proxy starts one if the client's queue is full,
 //! or if the client needs events that are older than the history of the shared watch.
 
+mod many;
 mod progress;
 mod reused_ids;
 
@@ -22,7 +23,6 @@ use prost::Message as _;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use testkit::Rng;
-use tokio::sync::mpsc::Receiver;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The watch stream of a client, whose messages the test reads.

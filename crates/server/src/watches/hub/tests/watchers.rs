@@ -75,7 +75,7 @@ fn watchers_of_a_range_share_their_changes_and_events() {
     watching.create(watch("b"));
     // Put three keys in one transaction, each with a value of 1 byte. The hub receives the changes only with `send`.
     let changes = watching.write(&[("b", 1), ("c", 1), ("d", 1)]);
-    let matches = watching.stage.hub.matches(&changes);
+    let matches = watching.stage.hub.synced.matches(&changes);
     // `matches.lists` has one list for the watcher of the key `b`, and one for all four watchers of the range. Each
     // list contains the indexes of the matching changes.
     assert_eq!(matches.lists, [vec![0], vec![0, 1, 2]]);
@@ -114,7 +114,8 @@ fn watchers_that_resume_at_the_same_revision_share_their_events() {
         }
     }
     let counts = |id: i64| events[&id].iter().map(|events| events.list().len()).collect::<Vec<_>>();
-    assert_eq!([0, 1, 2, 3].map(counts), [vec![2, 2], vec![2, 2], vec![2, 2], vec![2, 1]]);
+    // The last watcher starts in the middle of the plan that the others use.
+    assert_eq!([0, 1, 2, 3].map(counts), [vec![2, 2], vec![2, 2], vec![2, 2], vec![1, 2]]);
     assert!(
         Arc::ptr_eq(&events[&0][0], &events[&1][0]),
         "the second watcher shares the events of the first"
@@ -176,7 +177,7 @@ fn closed_streams_and_canceled_watchers_are_removed_from_the_hub() {
         hub.command(8, Command::Cancel(watch_id));
     }
     assert_eq!(hub.counts(), [1, 0, 0]);
-    assert!(hub.keys.is_empty() && hub.ranges.matching(b"key").next().is_none());
+    assert!(hub.synced.of_key(b"key").next().is_none() && hub.lagging.stream_count() == 0);
 }
 
 /// A client whose queue fills up between the check and the send: `has_room` always returns true, but `try_send` fails
