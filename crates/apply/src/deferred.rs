@@ -81,7 +81,11 @@ impl<'a> Reads<'a> {
     fn defer_previous(&mut self, txn: &Txn<'_>, key: &Bytes, range_end: &Bytes) -> bool {
         let Self::Later(ranges) = self else { return false };
         let query = RangeQuery { key: key.clone(), range_end: range_end.clone(), ..<_>::default() };
-        ranges.push(DeferredRange::new(txn.view(), query));
+        // Each further view makes the next change copy a path of the index. So a key that has not changed since the last
+        // view is read from that.
+        let is_unchanged = |view: &&View| range_end.is_empty() && view.meta(key) == txn.meta(key);
+        let earlier = ranges.last().map(|last| &last.view).filter(is_unchanged);
+        ranges.push(DeferredRange::new(earlier.cloned().unwrap_or_else(|| txn.view()), query));
         true
     }
 }

@@ -110,8 +110,11 @@ impl View {
         let (requested_to, mut visited_keys) = (collector.to, 0);
         let _ = index.visit(range, from, |key, history| {
             visited_keys += 1;
-            collector.add(key, history, from, compact_revision);
-            collector.shrink();
+            // Most visited keys have no change in the requested revisions.
+            if history.floor(collector.to).is_some_and(|item| item.main() >= from) {
+                collector.add(key, history, from, compact_revision);
+                collector.shrink();
+            }
             ControlFlow::Continue(())
         });
         // During the visit, the list could have twice the limit. Now cut it to the limit itself.

@@ -24,14 +24,16 @@ const GLIBC_TUNABLES: &str = "glibc.cpu.hwcaps=-AVX2,-AVX512F,-AVX512VL,-AVX_Fas
                      glibc.cpu.x86_non_temporal_threshold=0x4000000";
 
 /// The operations, which the program `quorate-budget` runs.
-const PATHS: [&str; 19] = [
+const PATHS: [&str; 21] = [
     "raft-step",
     "wal-append",
     "index-put",
     "index-range",
+    "index-old-pages",
     "mvcc-put",
     "watch-notify",
     "watch-catch-up",
+    "watch-catch-up-many",
     "usage",
     "audit-put",
     "three-members",

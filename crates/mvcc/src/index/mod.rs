@@ -92,15 +92,12 @@ pub(crate) enum Direction {
 }
 
 impl Direction {
-    fn visit(
-        self,
-        mut positions: Range<usize>,
-        on_position: impl FnMut(usize) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
-        match self {
-            Self::Ascending => positions.try_for_each(on_position),
-            Self::Descending => positions.rev().try_for_each(on_position),
-        }
+    #[inline]
+    fn order(self, mut positions: Range<usize>) -> impl Iterator<Item = usize> {
+        std::iter::from_fn(move || match self {
+            Self::Ascending => positions.next(),
+            Self::Descending => positions.next_back(),
+        })
     }
 }
 
@@ -362,11 +359,13 @@ fn visit(
         Node::Leaf(leaf) => {
             let first = from.map_or(0, |from| leaf.count_below(from));
             let end_index = end.map_or(leaf.len(), |end| leaf.count_below(end));
-            direction.visit(first..end_index, |index| on_key(leaf.key(index), leaf.history(index)))
+            direction
+                .order(first..end_index)
+                .try_for_each(|index| on_key(leaf.key(index), leaf.history(index)))
         }
         Node::Inner(inner) => {
             let (first, last) = child_range(inner, from, end);
-            direction.visit(first..last + 1, |index| {
+            direction.order(first..last + 1).try_for_each(|index| {
                 let (from, end) = child_bounds(index, first, last, from, end);
                 visit(&inner.children()[index], from, end, direction, should_skip, on_key)
             })
