@@ -82,7 +82,7 @@ fn a_difference_skips_equal_keys_and_misses_no_change() {
     for seed in 0..30 {
         let (test_server, mut rng) = (TestServer::start(), testkit::Rng::new(seed));
         let server = &test_server.server;
-        let old = (0..200).map(|number| server.put(&format!("k{number:03}"), "1")).last().unwrap();
+        let old = (0..200).map(|number| server.put(&format!("k{number:03}"), "1")).max().unwrap();
         let mut changes = std::collections::BTreeMap::new();
         // With only puts, the search for the next change always succeeds.
         let has_deletions = seed % 2 == 1;
@@ -93,7 +93,7 @@ fn a_difference_skips_equal_keys_and_misses_no_change() {
         let mut expected = String::new();
         for (key, is_deleted) in changes {
             if is_deleted {
-                server.delete(&*key);
+                server.delete(&key);
                 expected += &format!("- \"{key}\" \"1\"\n");
             } else {
                 server.put(&format!("{key}+"), "2");
