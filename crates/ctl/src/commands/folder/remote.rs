@@ -146,6 +146,12 @@ impl<'a> Remote<'a> {
         if self.runs_trial() {
             status.activity = Activity::Stopped;
         }
+        // A new process has the folder's metrics port. If only its peer port responds, it is starting, or about to exit.
+        let is_new = self.replaced_process.is_some_and(|replaced| replaced != status.process);
+        let has_metrics_port = !self.host.metrics_urls.is_empty();
+        if is_new && has_metrics_port && status.activity == Activity::Unexamined {
+            status.activity = Activity::Waiting;
+        }
         Ok(status)
     }
 
