@@ -8,6 +8,8 @@ use crate::command::Call;
 use crate::exit::Exit;
 use crate::values::{Decoder, is_object, is_terminal};
 use api::mvccpb::KeyValue;
+use api::quoratepb::HistoryRequest;
+use bytes::Bytes;
 use cli::size;
 use client::{Client, prefix_end};
 use go::{parse_int, quote};
@@ -59,11 +61,18 @@ pub(crate) async fn diff(call: &mut Call) -> Result<(), Exit> {
         call.io.print(&lines)?;
         equal_pages = if lines.is_empty() { equal_pages + 1 } else { 0 };
         if is_one_cluster && equal_pages >= pages_before_search {
-            let is_useful = skip_unchanged(&mut sides, &last).await?;
+            let is_useful =
+                is_quorate(&client, &last).await && skip_unchanged(&mut sides, &last).await?;
             (equal_pages, pages_before_search) =
                 (0, if is_useful { 1 } else { 2 * pages_before_search });
         }
     }
+}
+
+/// Returns true if a member of Quorate responds for a key. To search for a change, etcd would load all remaining values.
+async fn is_quorate(client: &Client, key: &Bytes) -> bool {
+    let request = HistoryRequest { key: key.clone(), limit: 1, keys_only: true, ..<_>::default() };
+    client.history(&request).await.is_ok()
 }
 
 /// Skips the keys after `compared` that are equal in two revisions of one cluster, up to the next put. Each side has its

@@ -79,7 +79,7 @@ fn differences_between_revisions_are_found_on_all_pages() {
 #[test]
 fn a_difference_skips_equal_keys_and_misses_no_change() {
     let _limit = PAGE_KEYS.set(2);
-    for seed in 0..30 {
+    for seed in 0..12 {
         let (test_server, mut rng) = (TestServer::start(), testkit::Rng::new(seed));
         let server = &test_server.server;
         let old = (0..200).map(|number| server.put(&format!("k{number:03}"), "1")).max().unwrap();
@@ -101,7 +101,13 @@ fn a_difference_skips_equal_keys_and_misses_no_change() {
             }
         }
         assert_eq!(test_server.run(&["diff", &old.to_string()], "").output, expected);
-        let requests = server.requests::<RangeRequest>("Range").len();
+        let at_etcd = server.requests::<RangeRequest>("Range");
+        assert!(at_etcd.iter().all(|request| request.min_mod_revision == 0));
+        for _ in 0..100 {
+            server.queue_outcome("History", Outcome::Respond(vec![Vec::new()]));
+        }
+        assert_eq!(test_server.run(&["diff", &old.to_string()], "").output, expected);
+        let requests = server.requests::<RangeRequest>("Range").len() - at_etcd.len();
         assert!(has_deletions || requests < 100, "{requests} requests with the seed {seed}");
     }
 }
