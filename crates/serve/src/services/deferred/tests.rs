@@ -82,3 +82,21 @@ async fn deferred_reads_see_the_state_of_their_place_even_after_a_compaction() {
     }
     tokio::join!(at_once.server.stop(), deferring.server.stop());
 }
+
+#[tokio::test]
+async fn a_key_that_the_transaction_has_deleted_has_no_previous_value() {
+    let (_limit, member) = (DEFERRED_RESPONSE_BYTES.set(1), Member::start().await);
+    member.put("a", 10).await;
+    let delete = DeleteRangeRequest { key: "a".into(), prev_kv: true, ..<_>::default() };
+    let op = RequestOp { request: Some(Request::RequestDeleteRange(delete)) };
+    let txn = TxnRequest { success: vec![op; 2], ..TxnRequest::default() };
+    let caller = Caller { accepts_parts: true, ..Caller::default() };
+    let Ok(Delivered::Parts(response)) =
+        kv::txn_async(member.call(&caller, Method::Txn).await, txn).await
+    else {
+        panic!("the reads are not deferred")
+    };
+    assert_eq!(response.lists.len(), 1, "only the first deletion has a previous value");
+    drop(response);
+    member.server.stop().await;
+}

@@ -234,3 +234,18 @@ fn past_events_and_cancellations_are_sent_later_if_the_queue_is_full() {
         }
     }
 }
+
+#[test]
+fn events_of_the_apply_stage_do_not_overtake_queued_ones() {
+    let mut watching = Watching::start();
+    watching.create(watch("key"));
+    let hub = std::mem::replace(&mut watching.stage.hub, Hub::new(0, 0));
+    *crate::sync::lock(&watching.stage.idle_hub) = Some(hub);
+    for bytes in [1, 1 << 20, 1] {
+        let changes = watching.write(&[("key", bytes)]);
+        watching.send(changes);
+    }
+    assert_eq!(watching.client.0.lock().unwrap().len(), 1, "only the first event is sent at once");
+    watching.stage.hub = crate::sync::lock(&watching.stage.idle_hub).take().unwrap();
+    assert_eq!(watching.responses(), ["events"; 3]);
+}
