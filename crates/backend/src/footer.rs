@@ -26,7 +26,7 @@
 //! sorting.
 
 use crate::frame::{FOOTER_MAGIC, RaftPosition, u32_at, u64_at, usize_of};
-use crate::kv::KeyValue;
+use crate::kv::{KeyValue, common_prefix_len};
 use crate::record::RecordRef;
 use crate::sectors::read_sectors;
 use crate::{Error, Location, Result, Revision};
@@ -352,11 +352,6 @@ impl EntryFields {
         self.bytes[self.len] = value.to_le_bytes()[0];
         self.len += 1;
     }
-}
-
-/// Returns the length of the common prefix of two keys.
-fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
-    a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
 /// Reads the entries of a footer in order.

@@ -121,6 +121,17 @@ fn varint_len(value: u64) -> usize {
     bits.div_ceil(7) as usize
 }
 
+/// Returns the length of the common prefix of two keys.
+#[must_use]
+#[inline]
+pub fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
+    // A key can have a megabyte, and a block takes no longer to compare than a byte.
+    const BLOCK_BYTES: usize = 16;
+    let blocks = a.as_chunks::<BLOCK_BYTES>().0.iter().zip(b.as_chunks::<BLOCK_BYTES>().0);
+    let start = BLOCK_BYTES * blocks.take_while(|(a, b)| a == b).count();
+    start + a[start..].iter().zip(&b[start..]).take_while(|(a, b)| a == b).count()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -176,6 +187,18 @@ mod tests {
             push_varint(&mut bytes, value);
             let mut rest = &*bytes;
             assert_eq!((take_varint(&mut rest), rest.len()), (Some(value), 0));
+        }
+    }
+
+    #[test]
+    fn a_common_prefix_ends_at_the_first_difference_or_at_the_shorter_key() {
+        let key = [7; 50];
+        for len in 0..key.len() {
+            let mut other = key;
+            other[len] = 8;
+            assert_eq!(common_prefix_len(&key, &other), len);
+            assert_eq!(common_prefix_len(&key[..len], &key), len);
+            assert_eq!(common_prefix_len(&key, &key[..len]), len);
         }
     }
 }

@@ -77,7 +77,7 @@ pub use compact::{Compactor, Liveness, Step, THOROUGH_PERCENT};
 pub use error::{Error, Result};
 pub use flush::{Flusher, Tail};
 pub use known_damage::{DamageListener, IndexedRecord};
-pub use kv::KeyValue;
+pub use kv::{KeyValue, common_prefix_len};
 pub use open::{Opened, open};
 pub use options::Options;
 pub use owner::has_earlier_end;

@@ -203,10 +203,7 @@ impl Keys {
     fn update_prefix(&mut self) {
         let prefix_len = match self.len().checked_sub(1) {
             None => 0,
-            Some(last) => {
-                let pairs = self.get(0).iter().zip(self.get(last));
-                pairs.take_while(|(a, b)| a == b).count()
-            }
+            Some(last) => backend::common_prefix_len(self.get(0), self.get(last)),
         };
         if std::mem::replace(&mut self.prefix_len, prefix_len) != prefix_len {
             for index in 0..self.len() {

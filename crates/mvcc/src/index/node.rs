@@ -160,7 +160,7 @@ fn split_leaf(leaf: &mut Leaf, key: &[u8], is_last: bool) -> Split {
 /// Returns the shortest string that is greater than `left`, and not greater than `right`. `left` must be less than
 /// `right`.
 pub(crate) fn separator<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
-    let same = left.iter().zip(right).take_while(|(a, b)| a == b).count();
+    let same = backend::common_prefix_len(left, right);
     &right[..(same + 1).min(right.len())]
 }
 
