@@ -10,7 +10,7 @@ use serde_core::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde_json::{Deserializer, Map, Value};
 use std::cell::Cell;
 use std::fs::File;
-use std::io::{self, BufRead, BufWriter, Read, Write as _};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Write as _};
 use std::os::unix::fs::FileExt as _;
 
 const LEASE_BYTES: usize = 8;
@@ -33,18 +33,25 @@ pub(super) struct Item {
     offset: u64,
 }
 
-/// Counts the lines that were read.
+/// Returns at most one line for each read, so `line` is the number of the line that a buffer around it contains.
 struct LineCounter<'a> {
     input: Box<dyn BufRead + Send>,
     line: &'a Cell<usize>,
+    has_line_ended: bool,
 }
 
 impl Read for LineCounter<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.input.read(buffer)?;
-        let ends = buffer[..read].iter().filter(|byte| **byte == b'\n').count();
-        self.line.set(self.line.get() + ends);
-        Ok(read)
+        let available = self.input.fill_buf()?;
+        let available = &available[..available.len().min(buffer.len())];
+        let end = memchr::memchr(b'\n', available);
+        let len = end.map_or(available.len(), |end| end + 1);
+        buffer[..len].copy_from_slice(&available[..len]);
+        self.input.consume(len);
+        if std::mem::replace(&mut self.has_line_ended, end.is_some()) {
+            self.line.set(self.line.get() + 1);
+        }
+        Ok(len)
     }
 }
 
@@ -70,7 +77,8 @@ impl Checked {
         let checked =
             Self { items: Vec::new(), has_consul_keys: false, bound_object: None, values };
         let line = Cell::new(1);
-        let mut json = Deserializer::from_reader(LineCounter { input, line: &line });
+        let lines = LineCounter { input, line: &line, has_line_ended: false };
+        let mut json = Deserializer::from_reader(BufReader::new(lines));
         let mut reader = Reader {
             checked,
             parser,
