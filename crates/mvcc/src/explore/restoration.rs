@@ -34,7 +34,8 @@ pub struct Restoration {
     /// The records that the changed keys had at `revision`, in the order of their creation. This includes keys whose
     /// value is the same now, although they need no change.
     old_records: Records,
-    record_count: usize,
+    /// Whether the key of each of these records is deleted now. That saves a search in the index for each.
+    is_deleted: Vec<bool>,
     /// Index in `old_records` of the first record of the next part.
     next_record: usize,
 }
@@ -84,13 +85,14 @@ impl View {
     ) -> Result<Restoration> {
         let revision = self.scope().resolve(revision)?;
         let mut old_items = Vec::new();
-        self.visit_changed(KeyRange::new(key, range_end), revision, |_, old, _| {
-            old_items.extend(old.map(|item| (item.create_revision(), item.location())));
+        self.visit_changed(KeyRange::new(key, range_end), revision, |_, old, present| {
+            let is_deleted = present.is_none();
+            old_items.extend(old.map(|old| (old.create_revision(), old.location(), is_deleted)));
             ControlFlow::Continue(())
         });
-        old_items.sort_by_key(|(created, _)| *created);
-        let old_locations = Vec::from_iter(old_items.into_iter().map(|(_, location)| location));
-        let record_count = old_locations.len();
+        old_items.sort_by_key(|(created, ..)| *created);
+        let (old_locations, is_deleted) =
+            old_items.into_iter().map(|(_, location, is_deleted)| (location, is_deleted)).unzip();
         // `find` does not read the records, but keeps them readable during compactions.
         let old_records =
             self.reader().find(old_locations).map_err(|error| self.read_error(error.into()))?;
@@ -98,7 +100,7 @@ impl View {
             view: self.clone(),
             key: key.clone(),
             next_deletion: Some(key.clone()),
-            record_count,
+            is_deleted,
             range_end: range_end.clone(),
             revision,
             old_records,
@@ -158,11 +160,9 @@ impl Restoration {
     /// Errors of the store.
     pub fn leases_of_deleted_keys(&self) -> Result<BTreeSet<i64>> {
         let mut leases = BTreeSet::new();
-        for index in self.next_record..self.record_count {
+        for index in (self.next_record..self.old_records.len()).filter(|at| self.is_deleted[*at]) {
             self.old_records.read(index..index + 1, |record| {
-                let is_needed =
-                    |old: &KeyValue<'_>| old.lease != 0 && self.view.meta(old.key).is_none();
-                leases.extend(KeyValue::parse(record).filter(is_needed).map(|old| old.lease));
+                leases.extend(KeyValue::parse(record).map(|old| old.lease).filter(|id| *id != 0));
             })?;
         }
         Ok(leases)
@@ -202,14 +202,12 @@ impl Restoration {
                 return Ok(Some(part));
             }
         }
-        while self.next_record < self.record_count {
-            let mut record = Bytes::new();
-            let copy = |old: &[u8]| record = Bytes::copy_from_slice(old);
-            self.old_records.read(self.next_record..self.next_record + 1, copy)?;
+        for record in self.read_next_records(keys_max, bytes_max)? {
             // The caller reports a record that it cannot decode.
             let key =
                 KeyValue::parse(&record).map(|old| record.slice_ref(old.key)).unwrap_or_default();
-            let present = self.view.meta(&key);
+            let present =
+                (!self.is_deleted[self.next_record]).then(|| self.view.meta(&key)).flatten();
             if !size.try_add(
                 key.len() + record.len() + present.map_or(0, |meta| meta.location.value_len()),
             ) {
@@ -222,6 +220,19 @@ impl Restoration {
             }
         }
         Ok((size.keys > 0).then_some(part))
+    }
+
+    /// Reads the old records that can fit into the next part, but at least one if any remains. Neighbors in a file need
+    /// only one system call.
+    fn read_next_records(&self, keys_max: usize, bytes_max: u64) -> Result<Vec<Bytes>> {
+        let mut size = PartSize { keys: 0, bytes: 0, keys_max, bytes_max };
+        let count = (self.next_record..self.old_records.len())
+            .take_while(|index| size.try_add(self.old_records.value_len(*index)))
+            .count();
+        let mut records = Vec::with_capacity(count);
+        let copy = |record: &[u8]| records.push(Bytes::copy_from_slice(record));
+        self.old_records.read(self.next_record..self.next_record + count, copy)?;
+        Ok(records)
     }
 
     /// Reads the record at `present`, and returns true if its value equals that of the encoded record `old`.

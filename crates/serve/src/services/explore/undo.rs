@@ -139,6 +139,7 @@ async fn start(
         busy_keys: request.busy_keys(),
         skips_locks: is_range && !request.include_locks,
     };
+    let reader = &reader;
     let mut undo = Undo { call, reader, dry_run, is_range, policy, response, changes_bytes: 0 };
     undo.response.header = Some(server.headers().at(view.revision()));
     let result = match supplied {
@@ -159,7 +160,7 @@ async fn start(
 struct Undo<'a> {
     /// The inner `Txn` call with which the changes are written, on behalf of the client.
     call: Call<'a>,
-    reader: Reader,
+    reader: &'a Reader,
     dry_run: bool,
     /// Whether the request has a range of keys, and not a single key.
     is_range: bool,
@@ -197,17 +198,23 @@ impl Undo<'_> {
         if !self.dry_run && self.call.server().is_auth_enabled() {
             restoration = self.check_leases(restoration).await?;
         }
-        loop {
-            let part = self.reader.in_turn(move || {
+        let reader = self.reader;
+        let read_part = |mut restoration: Restoration| {
+            reader.in_turn(move || {
                 let part = restoration.next_part(keys_max, bytes_max);
                 (restoration, part)
-            });
-            let keys;
-            (restoration, keys) = part.await?;
-            let Some(keys) = keys.map_err(|error| read_status(&error))? else { break };
-            self.process(keys.into_iter().map(Change::new).collect::<Result<_, _>>()?).await?;
+            })
+        };
+        let mut next = read_part(restoration).await;
+        loop {
+            let (restoration, keys) = next?;
+            let Some(keys) = keys.map_err(|error| read_status(&error))? else { return Ok(()) };
+            let changes = keys.into_iter().map(Change::new).collect::<Result<_, _>>()?;
+            // The parts come from an earlier view, so the next one can be read while this one is written.
+            let processed;
+            (processed, next) = tokio::join!(self.process(changes), read_part(restoration));
+            processed?;
         }
-        Ok(())
     }
 
     /// Fails if a limit or the quota would stop the undo halfway. A dry run reports that in its response.
