@@ -11,6 +11,9 @@ use client::{Delete, Get, Kv as _, Put};
 use go::{parse_int, quote};
 use std::time::Duration;
 
+/// The number of keys that `get` prints with one write.
+const PRINTED_KEYS: usize = 256;
+
 pub(crate) async fn get(call: &mut Call) -> Result<(), Exit> {
     let mut request = range_request(call)?;
     let time = requested_time(call, call.is_set("rev"))?;
@@ -49,7 +52,13 @@ pub(crate) async fn get(call: &mut Call) -> Result<(), Exit> {
             .iter()
             .try_for_each(|kv| call.io.print(decoder.document(&kv.key, &kv.value)));
     }
-    call.show(&response)
+    if !call.is_format(Format::Simple) {
+        return call.show(&response);
+    }
+    // The text of all keys would double the memory.
+    response.kvs.chunks(PRINTED_KEYS).try_for_each(|kvs| {
+        call.show(&pb::RangeResponse { kvs: kvs.to_vec(), ..pb::RangeResponse::default() })
+    })
 }
 
 /// Returns the request of `get` in a transaction.
