@@ -19,6 +19,8 @@ const GROWTH_MAX: f64 = 3.0;
 pub struct Table {
     lines: Vec<Line>,
     pub failures: Vec<String>,
+    /// etcd gives up on some large rows on a slow machine. They have no ratio.
+    errors_of_etcd: Vec<String>,
 }
 
 #[derive(Default)]
@@ -75,8 +77,8 @@ impl Table {
         costs: Vec<Cost>,
         result: Result<()>,
     ) {
-        self.failures
-            .extend(result.err().map(|error| format!("{}, {side:?}: {error:#}", scene.name)));
+        let errors = if side == Side::Ours { &mut self.failures } else { &mut self.errors_of_etcd };
+        errors.extend(result.err().map(|error| format!("{}: {error:#}", scene.name)));
         for Cost { name, is_linear, is_latency, time, mib } in costs {
             let known =
                 self.lines.iter().position(|line| line.scene == scene.name && line.name == name);
@@ -95,9 +97,7 @@ impl Table {
             let line = &mut self.lines[position];
             match time {
                 Ok(time) => line.times.entry((side, is_large)).or_default().push(time),
-                Err(error) => {
-                    self.failures.push(format!("{}/{}, {side:?}: {error:#}", scene.name, line.name))
-                }
+                Err(error) => errors.push(format!("{}/{}: {error:#}", scene.name, line.name)),
             }
             if is_large {
                 line.mib.insert(side, mib);
@@ -129,6 +129,9 @@ impl fmt::Display for Table {
             let misses = [line.is_costly().then_some("COSTLY"), line.grows().then_some("GROWS")];
             cells.push(Vec::from_iter(misses.into_iter().flatten()).join(" "));
             writeln!(out, "| {} |", cells.join(" | "))?;
+        }
+        for error in &self.errors_of_etcd {
+            writeln!(out, "\netcd has failed in {error}")?;
         }
         let ratios = Vec::from_iter(self.lines.iter().filter_map(Line::ratio));
         let count =
@@ -174,5 +177,15 @@ mod tests {
         assert!(text.contains("| 2.0ms | 20.0ms |  | 40.0ms | 0.50 | 1.0 | 0 | 0 |  |"), "{text}");
         assert!(text.contains("| 0.51 | 10.0 | 0 | 0 | COSTLY GROWS |"), "{text}");
         assert!(table.has_miss(scene.name) && !table.has_miss("other"));
+    }
+
+    #[test]
+    fn only_our_errors_are_failures() {
+        let (scene, mut table) = (&crate::scenes::all()[0], Table::default());
+        for (side, text) in [(Side::Ours, "wrong"), (Side::Etcd, "timed out")] {
+            table.add(scene, (side, true), 10, Vec::new(), Err(anyhow::anyhow!(text)));
+        }
+        assert_eq!(table.failures, ["index: wrong"]);
+        assert!(table.to_string().contains("etcd has failed in index: timed out"));
     }
 }
