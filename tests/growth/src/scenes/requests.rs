@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use tonic::codec::CompressionEncoding::Gzip;
 
 pub async fn transactions(lab: &Lab) -> Result<()> {
-    lab.open("--max-txn-ops=20000").await?;
+    lab.open("--max-txn-ops=100000 --max-request-bytes=10000000").await?;
     lab.fill_keys(100).await?;
     let (put, get) = (|number| Put::new(key(number), "v"), |number| Get::new(key(number)));
     let nested = |number| {
