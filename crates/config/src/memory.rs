@@ -5,8 +5,17 @@ use bytesize::ByteSize;
 /// A smaller budget is probably a number without its unit.
 const BUDGET_MIN: u64 = 16 << 20;
 
+fn is_auto(text: &str) -> bool {
+    text.is_empty() || text.trim().eq_ignore_ascii_case("auto")
+}
+
+/// A budget that the operator has chosen also limits the watches.
+pub(crate) fn watch_bytes_min(text: &str) -> u64 {
+    if is_auto(text) { server::Config::default().requests.watch_bytes_min } else { 0 }
+}
+
 pub(crate) fn budget(text: &str) -> Result<u64, String> {
-    if text.is_empty() || text.trim().eq_ignore_ascii_case("auto") {
+    if is_auto(text) {
         return Ok(server::Config::default().requests.memory_budget);
     }
     let bytes =

@@ -1,7 +1,7 @@
 //! The configuration of a member. `crates/config` creates it from flags, environment variables and the
 //! configuration file. That crate also validates the values, and this crate assumes that they are valid.
 
-use crate::container::MEMORY_BUDGET;
+use crate::container::{MEMORY_BUDGET, WATCH_BYTES_MIN};
 use crate::credentials::auth_token::AuthToken;
 use member::InitialCluster;
 use net::TlsOptions;
@@ -345,6 +345,8 @@ impl Default for AuthConfig {
 pub struct RequestConfig {
     /// Bytes of memory for the requests, responses and watches of all clients.
     pub memory_budget: u64,
+    /// Bytes of memory that watchers and their streams may use, if that is more than their part of the budget.
+    pub watch_bytes_min: u64,
     /// Maximum size of a request in bytes.
     pub max_request_bytes: usize,
     /// Maximum number of operations in a transaction.
@@ -369,6 +371,7 @@ impl Default for RequestConfig {
     fn default() -> Self {
         Self {
             memory_budget: *MEMORY_BUDGET,
+            watch_bytes_min: *WATCH_BYTES_MIN,
             max_request_bytes: 1536 << 10,
             max_txn_ops: 128,
             closes_when_cut_off: true,

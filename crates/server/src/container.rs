@@ -10,27 +10,43 @@ const BUDGET_WITHOUT_LIMIT: u64 = 512 << 20;
 /// No member runs in less memory, so a lower figure is wrong.
 const PLAUSIBLE_BYTES_MIN: u64 = 8 << 20;
 
+/// Without a limit, watches may use this fraction of the machine's memory, even if the budget is smaller. Each client of a
+/// large fleet has its own stream.
+const WATCH_SHARE_DIVISOR: u64 = 16;
+
 /// The default of `--memory-budget`.
-pub(crate) static MEMORY_BUDGET: LazyLock<u64> = LazyLock::new(|| {
-    let read = |path| fs::read_to_string(path).unwrap_or_default();
-    budget(
-        group_limit(&read("/proc/self/cgroup"), Path::new("/sys/fs/cgroup")),
-        &read("/proc/meminfo"),
-    )
+pub(crate) static MEMORY_BUDGET: LazyLock<u64> = LazyLock::new(|| budget(*LIMIT, &MEMINFO));
+
+/// The memory that watches may use with that default, whatever its size.
+pub(crate) static WATCH_BYTES_MIN: LazyLock<u64> =
+    LazyLock::new(|| watch_bytes_min(*LIMIT, &MEMINFO));
+
+static LIMIT: LazyLock<Option<u64>> = LazyLock::new(|| {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    group_limit(&groups, Path::new("/sys/fs/cgroup"))
 });
+
+static MEMINFO: LazyLock<String> =
+    LazyLock::new(|| fs::read_to_string("/proc/meminfo").unwrap_or_default());
 
 /// Half of the memory is for the index of the keys, the log, and the page cache.
 fn budget(limit: Option<u64>, meminfo: &str) -> u64 {
-    // `procfs-core` fails unless the file has all fields of Linux, which sandboxes do not provide.
-    let kib = meminfo.lines().find_map(|line| {
-        line.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse::<u64>().ok()
-    });
     let half = |bytes: Option<u64>| {
         bytes.filter(|bytes| *bytes >= PLAUSIBLE_BYTES_MIN).map(|bytes| bytes / 2)
     };
     half(limit)
         .unwrap_or(BUDGET_WITHOUT_LIMIT)
-        .min(half(kib.map(|kib| kib.saturating_mul(1024))).unwrap_or(u64::MAX))
+        .min(half(machine_bytes(meminfo)).unwrap_or(u64::MAX))
+}
+
+fn watch_bytes_min(limit: Option<u64>, meminfo: &str) -> u64 {
+    machine_bytes(meminfo).filter(|_| limit.is_none()).unwrap_or(0) / WATCH_SHARE_DIVISOR
+}
+
+/// `procfs-core` fails unless the file has all fields of Linux, which sandboxes do not provide.
+fn machine_bytes(meminfo: &str) -> Option<u64> {
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    Some(total.split_whitespace().next()?.parse::<u64>().ok()?.saturating_mul(1024))
 }
 
 /// Returns the lowest memory limit of the process's control groups and their parents, in version 1 or 2.
@@ -59,6 +75,15 @@ fn group_limit(groups: &str, root: &Path) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn watches_get_a_share_of_a_machine_without_a_limit() {
+        let machine = "MemTotal: 16777216 kB";
+        assert_eq!(
+            [None, Some(1 << 30)].map(|limit| watch_bytes_min(limit, machine)),
+            [1 << 30, 0]
+        );
+    }
 
     #[test]
     fn the_lowest_limit_of_a_group_and_its_parents_counts() {

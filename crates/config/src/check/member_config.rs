@@ -134,6 +134,7 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
             closes_when_cut_off: raw.is_on(Flag::CloseWhenCutOff),
             memory_budget: crate::memory::budget(raw.get(Flag::MemoryBudget))
                 .map_err(|text| verification_error(Flag::MemoryBudget, &text))?,
+            watch_bytes_min: crate::memory::watch_bytes_min(raw.get(Flag::MemoryBudget)),
             lease_checkpoints: gates.is_on("LeaseCheckpoint"),
             max_request_bytes: convert(
                 Flag::MaxRequestBytes,

@@ -204,7 +204,9 @@ fn all_flags_are_applied() {
     sets("--initial-cluster-state=existing", &|c| c.bootstrap.new_cluster = false);
     sets("--initial-cluster-state=auto", &|c| c.bootstrap.auto_join = true);
     sets("--repair=keep-id", &|c| c.repair = server::RepairMode::KeepId);
-    sets("--memory-budget=1GiB", &|c| c.requests.memory_budget = 1 << 30);
+    sets("--memory-budget=1GiB", &|c| {
+        (c.requests.memory_budget, c.requests.watch_bytes_min) = (1 << 30, 0)
+    });
     sets("--compact-near-quota", &|c| c.store.compact_near_quota = true);
     sets("--repair=off", &|c| c.repair = server::RepairMode::Off);
     sets("--force-new-cluster", &|c| c.bootstrap.force_new_cluster = true);

@@ -238,8 +238,8 @@ impl ShareState {
 }
 
 impl Budget {
-    /// Divides `bytes` among the uses.
-    pub(crate) fn new(bytes: u64, effects: Arc<Effects>) -> Self {
+    /// Divides `bytes` among the uses. Watchers get at least `watch_bytes_min`.
+    pub(crate) fn new(bytes: u64, watch_bytes_min: u64, effects: Arc<Effects>) -> Self {
         let sixteenth = bytes / 16;
         let shared = Shared {
             sixteenth,
@@ -248,7 +248,7 @@ impl Budget {
             wide_windows: Arc::new(Semaphore::new(
                 usize::try_from(4 * sixteenth / UNIT_BYTES).unwrap_or_default(),
             )),
-            watches: WatchMemory::new(8 * sixteenth, sixteenth),
+            watches: WatchMemory::new(watch_bytes_min.max(8 * sixteenth), sixteenth),
             effects,
             holders: Mutex::default(),
         };
@@ -257,7 +257,7 @@ impl Budget {
 
     #[cfg(test)]
     pub(crate) fn for_responses(bytes: u64) -> Self {
-        Self::new(2 * bytes, Arc::default())
+        Self::new(2 * bytes, 0, Arc::default())
     }
 
     pub(crate) fn waiting_writes_bytes(&self) -> u64 {

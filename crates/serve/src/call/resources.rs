@@ -79,7 +79,9 @@ pub(crate) struct PreparedCall {
 impl Resources {
     /// Creates the resources. This must be called in the runtime that runs the tasks of calls.
     pub(crate) fn new(server: Server, turns: Turns, usage: Usage, effects: Arc<Effects>) -> Self {
-        let budget = Budget::new(server.config().requests.memory_budget, Arc::clone(&effects));
+        let requests = &server.config().requests;
+        let budget =
+            Budget::new(requests.memory_budget, requests.watch_bytes_min, Arc::clone(&effects));
         let headers = server.headers();
         let slow_request_threshold = server.config().requests.warning_request;
         let (runtime, usage_requests) = (Handle::current(), Arc::default());

@@ -10,7 +10,7 @@ async fn an_undo_does_not_overwrite_a_concurrent_change() {
     member.put("a", 1).await;
     member.put("b", 1).await;
     let call = member.call(&caller, Method::ExploreUndo).await;
-    let reader = Reader::new(call, false).await.expect("there is no authentication");
+    let reader = &Reader::new(call, false).await.expect("there is no authentication");
     // Pretend that earlier transactions have restored 8 keys.
     let response = UndoResponse { puts: 7, deletes: 1, ..UndoResponse::default() };
     let policy = Policy { busy_after: 3, busy_keys: BusyKeys::Fail, skips_locks: true };
