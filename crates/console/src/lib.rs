@@ -7,11 +7,9 @@
 //! and the listener ignores cookies and client certificates, which a browser adds automatically. So another site cannot
 //! send requests as the user (cross-site request forgery).
 
+pub mod calls;
 mod files;
 mod rules;
 
 pub use files::respond;
 pub use rules::{Rejection, Rules};
-
-/// The table of the fields of Kubernetes objects, for `quoratectl history`. Its format can change in any release.
-pub static KUBERNETES_FIELDS: &str = include_str!("../static/kubernetes-fields.js");

@@ -1,13 +1,13 @@
 // Users, roles, and who can read or write a key.
 
-import { el, fill } from "./dom.js";
-import { problem } from "./dialog.js";
+import { el, fill, loading, update as updateElement } from "./dom.js";
 import { EMPTY, compare, equal, nameText, parseName, prefixEnd } from "./bytes.js";
-import { call, isAborted } from "./api.js";
+import { call } from "./api.js";
 import { name } from "./format.js";
-import { rulesTable } from "./limits.js";
+import { readRules, rulesTable } from "./limits.js";
+import { live } from "./live.js";
 import { tableHead } from "./table.js";
-import { isAdmin, loadRights, ownRoles, readRole } from "./rights.js";
+import { accessVersion, isAdmin, ownRoles, readRole } from "./rights.js";
 import { user as ownName } from "./session.js";
 import * as route from "./route.js";
 
@@ -17,26 +17,32 @@ export const title = "Access";
 export function open(main) {
   const stop = new AbortController();
   const { signal } = stop;
-  const body = el("div", null, el("p", { class: "empty" }, "Loading …"));
+  const body = el("div", null, loading());
+  const limits = el("div");
   const key = el("input", { id: "search", placeholder: "/path/to/key", "aria-label": "Key", spellcheck: "false", autocomplete: "off", class: "mono" });
   const answer = el("div", { "aria-live": "polite" });
   let access = null;
   key.addEventListener("input", () => route.go(route.change({ key: parseName(key.value) }), true));
   fill(main, el("div", { class: "page" }, el("h1", null, isAdmin() ? "Access" : "Your rights"),
-    el("section", { class: "card" }, el("h2", null, isAdmin() ? "Who can read or write this key?" : "Can you read or write this key?"), key, answer), body));
+    el("section", { class: "card" }, el("h2", null, isAdmin() ? "Who can read or write this key?" : "Can you read or write this key?"), key, answer), body, limits));
 
-  async function load() {
-    try {
-      access = await readAccess({ signal });
-      const limits = !isAdmin() && await rulesTable({ signal });
+  /** The result of `accessVersion` for which `access` applies. */
+  let loadedFor = "";
+
+  /** @param {import("./api.js").Options} options */
+  async function load(options) {
+    const current = await accessVersion(options);
+    if (current !== loadedFor) {
+      const status = await call("auth/status", {}, options);
+      access = await readAccess(Boolean(status.enabled), options);
+      loadedFor = current;
       fill(body, !access.isEnabled && el("p", { class: "problem" },
         el("strong", null, "Authentication is disabled: "), "every client can read and change all keys. To enable it, create the user root, then run ",
-        el("code", null, "etcdctl auth enable"), "."), tables(access),
-      limits && el("section", null, el("h2", null, "Your limits"), limits));
+        el("code", null, "etcdctl auth enable"), "."), tables(access));
       update(route.read());
-    } catch (error) {
-      if (!isAborted(error)) fill(body, problem(error, load));
     }
+    const rules = !isAdmin() && rulesTable(await readRules(options));
+    updateElement(limits, rules && el("section", null, el("h2", null, "Your limits"), rules));
   }
 
   function update(next) {
@@ -54,22 +60,20 @@ export function open(main) {
     })));
   }
 
-  load();
-  return { update, close: () => stop.abort(), shortcuts: { r: load } };
+  live(load, { signal });
+  return { update, close: () => stop.abort() };
 }
 
 /** Returns the users with their roles, and the roles with their permissions. Only root sees those of others. */
-async function readAccess(options) {
-  await loadRights();
+async function readAccess(isEnabled, options) {
   if (!isAdmin()) return { isEnabled: true, users: [{ name: ownName(), roles: ownRoles().map((role) => role.name) }], roles: ownRoles() };
-  const [status, users, roles] = await Promise.all(
-    ["auth/status", "auth/user/list", "auth/role/list"].map((path) => call(path, {}, options)));
+  const [users, roles] = await Promise.all(["auth/user/list", "auth/role/list"].map((path) => call(path, {}, options)));
   const [userRoles, rolePermissions] = await Promise.all([
     Promise.all((users.users ?? []).map((user) => call("auth/user/get", { name: user }, options))),
     Promise.all((roles.roles ?? []).map((role) => readRole(role, options))),
   ]);
   return {
-    isEnabled: Boolean(status.enabled),
+    isEnabled,
     users: (users.users ?? []).map((user, i) => ({ name: user, roles: userRoles[i].roles ?? [] })),
     roles: rolePermissions,
   };

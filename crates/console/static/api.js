@@ -1,10 +1,8 @@
 // Calls of the server's API (docs/json.md), with the token of the user and errors that name a remedy.
 
-import { dialog } from "./dialog.js";
-import { button, el } from "./dom.js";
 import { logIn, token } from "./session.js";
 
-/** @typedef {{member?: string, signal?: AbortSignal, timeout?: number, isBackground?: boolean, confirmed?: string[]}} Options */
+/** @typedef {{member?: string, signal?: AbortSignal, timeout?: number, isBackground?: boolean, isUrgent?: boolean, confirmed?: string[]}} Options */
 
 /** An error of a call. `remedy` says what the user can do, if that is known. */
 export class ApiError extends Error {
@@ -35,7 +33,12 @@ export class ApiError extends Error {
   }
 
   get needsLogin() {
-    return this.code === 16 || /user name is empty|invalid auth token/.test(this.message);
+    return this.code === 16 || /user name is empty|invalid auth token|revision of auth store is old/.test(this.message);
+  }
+
+  /** The outcome of a change with this error is unknown. */
+  get mayHaveHappened() {
+    return [CANCELED, DEADLINE_EXCEEDED, UNAVAILABLE].includes(this.code) && !/no leader|status 413/.test(this.message) && !this.isFromLearner;
   }
 
   get remedy() {
@@ -44,8 +47,17 @@ export class ApiError extends Error {
   }
 }
 
-/** The code of gRPC for a member that is unreachable, has no leader, or is a learner. */
-const UNAVAILABLE = 14;
+/** Codes of gRPC. The last one is for a member that is unreachable, has no leader, or is a learner. */
+const [CANCELED, DEADLINE_EXCEEDED, UNAVAILABLE] = [1, 4, 14];
+
+/** The time for the response to a call, unless its options have another one. */
+const TIMEOUT_MS = 60_000;
+
+/**
+ * Ordinary calls at the same time. A browser has six connections for a host, and the calls for the members' states must
+ * not wait for them.
+ */
+const CALLS_MAX = 3;
 
 /** With this status, `quoratectl console` rejects a change that its endpoints cannot serve. */
 const CONFIRMATION_REQUIRED = 428;
@@ -63,64 +75,88 @@ const REMEDIES = [
   [/request is too large/, "Split the value, or raise --max-request-bytes on all members."],
   [/proxy .* 413/, "Raise its limit for the size of requests: client_max_body_size in nginx."],
   [/proxy .* 50[234]/, "Check that the member is running, then try again."],
-  [/not leader/, "Another member became the leader. Refresh the page and try again."],
+  [/not leader/, "That member has stopped being the leader. Try again."],
   [/not supported for learner/, "This member is a learner. Open the console of a voting member."],
   [/can only promote a learner member which is in sync/, "Wait until the learner has caught up."],
   [/too many operations/, "Choose a smaller range, or raise --max-txn-ops on all members."],
 ];
 
+/** Returns any error as sentences, with its remedy. */
+export function errorText(error) {
+  if (!(error instanceof ApiError)) {
+    // The console's own errors are sentences. Those of the browser have other names.
+    if (error?.name === "Error") return error.message;
+    console.error(error);
+    return "The console has failed unexpectedly. Load the page again.";
+  }
+  if (error.needsLogin) return "You are not logged in.";
+  if (error.isMissing) return "This member runs etcd or an older version, which cannot do this. Choose a member with a current Quorate.";
+  if (/invalid value for/.test(error.message)) return "A number is invalid. Enter a whole number with at most 18 digits.";
+  if (error.message.startsWith("proto:")) return "The member cannot read this request. Load the page again.";
+  const sentence = /^\p{Lu}/u.test(error.message) ? error.message : `The member reports: ${error.message}`;
+  return `${sentence}${sentence.endsWith(".") ? "" : "."} ${error.remedy}`.trim();
+}
+
+let runningCalls = 0;
+/** @type {(() => void)[]} */
+const waitingCalls = [];
+
+/**
+ * Runs a request when fewer than `CALLS_MAX` others run.
+ * @param {() => Promise<Response>} request
+ */
+async function inTurn(request) {
+  if (runningCalls < CALLS_MAX) runningCalls += 1;
+  else await new Promise((resolve) => { waitingCalls.push(() => resolve(null)); });
+  try {
+    return await request();
+  } finally {
+    if (waitingCalls.length) waitingCalls.shift()();
+    else runningCalls -= 1;
+  }
+}
+
 /**
  * Sends a request. Options: `member` is the id of another member that executes the call, `timeout` is the time for the
- * response in milliseconds, and `signal` stops the call. Calls with `isBackground` never ask the user to log in.
- * `confirmed` has the URLs at which the user permits changes.
+ * response in milliseconds, and `signal` stops the call. Calls with `isBackground` ask for a login only if the member
+ * rejects an earlier one. Calls with `isUrgent` do not wait for others. `confirmed` has the URLs at which the user permits
+ * changes. A text as `body` is sent as it is.
  * @param {string} path
- * @param {object} [body]
+ * @param {object | string} [body]
  * @param {Options} [options]
  * @returns {Promise<Response>}
  */
 async function send(path, body, options = {}) {
-  const { member, signal, timeout, isBackground, confirmed } = options;
+  const { member, signal, timeout, isBackground, isUrgent, confirmed } = options;
   const headers = { "Content-Type": "application/json", "X-Quorate-Console": "1" };
   const sentToken = token();
   if (sentToken) headers.Authorization = sentToken;
   if (member) headers["X-Quorate-Member"] = member;
   if (confirmed) headers["X-Quorate-Confirmed"] = confirmed.join();
-  let response;
-  try {
-    // The address is relative, because a proxy can serve the console below a path.
-    response = await fetch(`v3/${path}`, { method: "POST", headers, body: JSON.stringify(body ?? {}), signal: limited(signal, timeout) });
-  } catch (error) {
-    throw disconnected(error);
-  }
+  const text = typeof body === "string" ? body : JSON.stringify(body ?? {});
+  // The address is relative, because a proxy can serve the console below a path.
+  const request = () => fetch(`v3/${path}`, { method: "POST", headers, body: text, signal: limited(signal, timeout) });
+  const response = await (isUrgent || member ? request() : inTurn(request)).catch((error) => { throw disconnected(error); });
   if (response.ok) return response;
   if (response.status === CONFIRMATION_REQUIRED && !isBackground) {
     const { urls } = await response.clone().json();
     if (await confirmUrls(urls)) return send(path, body, { ...options, confirmed: urls });
   }
   const error = await readError(response);
-  if (error.code === UNAVAILABLE && !error.isFromLearner) dispatchEvent(new Event("unavailable"));
-  if (!error.needsLogin || isBackground || path === "auth/authenticate") throw error;
+  if (!error.needsLogin || (isBackground && !sentToken) || path === "auth/authenticate") throw error;
   await logIn(sentToken);
   return send(path, body, options);
 }
 
+/** @type {(urls: string[]) => Promise<boolean>} */
+let confirmUrls;
+
 /**
- * Asks the user whether changes may be sent to other URLs than the endpoints of `quoratectl console`.
- * @param {string[]} urls
- * @returns {Promise<boolean>}
+ * Sets the function that asks whether changes may be sent to other URLs than the endpoints of `quoratectl console`.
+ * @param {(urls: string[]) => Promise<boolean>} ask
  */
-function confirmUrls(urls) {
-  return new Promise((resolve) => {
-    const box = dialog("Send changes to another address?", {
-      body: [
-        el("p", null, "The endpoints of quoratectl console cannot serve this change. The cluster advertises these other addresses:"),
-        el("ul", { class: "mono" }, urls.map((url) => el("li", null, url))),
-        el("p", null, "If you reach the cluster through a tunnel, they can lead to another store on your computer or in your network."),
-      ],
-      actions: [button("Send changes there", () => { resolve(true); box.close(); })],
-      onclose: () => resolve(false),
-    });
-  });
+export function setUrlsDialog(ask) {
+  confirmUrls = ask;
 }
 
 /** Returns a signal that is aborted by `signal`, or after a time in milliseconds. Both are optional. */
@@ -131,7 +167,6 @@ function limited(signal, timeout) {
 /** Returns the error for a lost connection, unless the page has stopped the call. */
 function disconnected(error) {
   if (isAborted(error)) return error;
-  dispatchEvent(new Event("unavailable"));
   return new ApiError(0, UNAVAILABLE, "The member does not respond.");
 }
 
@@ -140,7 +175,7 @@ async function readError(response) {
   if (response.headers.get("Content-Type")?.startsWith("text/html")) {
     return new ApiError(response.status, UNAVAILABLE, `A proxy has responded with status ${response.status}.`);
   }
-  const text = await response.text();
+  const text = await response.text().catch(() => "");
   try {
     const parsed = JSON.parse(text);
     const { code, message } = parsed.error?.message ? parsed.error : parsed;
@@ -153,11 +188,11 @@ async function readError(response) {
 /**
  * Calls a method. The options are those of `send`.
  * @param {string} path
- * @param {object} [body]
+ * @param {object | string} [body]
  * @param {Options} [options]
  */
 export async function call(path, body, options) {
-  const response = await send(path, body, options);
+  const response = await send(path, body, { timeout: TIMEOUT_MS, ...options });
   return response.json().catch((error) => { throw disconnected(error); });
 }
 
@@ -168,7 +203,7 @@ export async function call(path, body, options) {
  * @param {Options} [options]
  */
 export async function* stream(path, body, options) {
-  const response = await send(path, body, options);
+  const response = await send(path, body, { ...options, timeout: 0 });
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = [];
   try {

@@ -1,15 +1,16 @@
 // A live list of changes, with filters.
 
 import { button, el, fill } from "./dom.js";
-import { problem } from "./dialog.js";
 import { EMPTY, fromText, nameText, parseName, prefixRange, toText } from "./bytes.js";
-import { ApiError, call, isAborted, stream } from "./api.js";
+import { ApiError, call, stream } from "./api.js";
 import { count, name, number, size } from "./format.js";
 import { keyValue } from "./explore.js";
-import { preview } from "./value.js";
+import { live } from "./live.js";
+import { previews } from "./value.js";
 import { VirtualList } from "./virtual.js";
 import { readablePrefix } from "./rights.js";
 import { revisionTime } from "./times.js";
+import { pause as wait } from "./timer.js";
 import * as route from "./route.js";
 
 export const title = "Changes";
@@ -20,7 +21,7 @@ const CHANGES_MAX = 5000;
 const RECENT_REVISIONS = 50;
 /** The factor by which "Earlier changes" extends them. */
 const EARLIER_FACTOR = 10;
-/** A watch whose connection is lost continues on a new one, if it has lasted for this time. */
+/** A watch that ends continues at once on a new connection, if it has lasted for this time. */
 const RECONNECT_MS = 500;
 
 export function open(main, state) {
@@ -34,17 +35,20 @@ export function open(main, state) {
   const earlier = button("Earlier changes", () => {
     route.go(route.change({ recent: recent * EARLIER_FACTOR }), true);
   });
-  const errors = el("div");
   const rows = el("div", { role: "listbox", "aria-label": "Changes", class: "feed" });
   let all = [];
   let shown = [];
   let seen = 0;
   /** The first revision whose changes are listed; 0 while that is not known. */
   let start = 0;
+  /** The revision with which the watch continues. */
+  let next = 0;
   /** The first revision that no compaction has removed, as far as it is known. */
   let oldest = 1;
   /** The number of earlier revisions whose changes are requested. */
   let recent = RECENT_REVISIONS;
+  /** Whether the watch has had the time to send the earlier changes. */
+  let isLoaded = false;
   let paused = false;
   let frame = 0;
   let stop = new AbortController();
@@ -84,7 +88,7 @@ export function open(main, state) {
     const end = isFull ? ` The list has the last ${number(CHANGES_MAX)}: choose a prefix to see earlier ones.`
       : start > oldest ? "" : oldest > 1 ? " Earlier ones were compacted." : " There are no earlier ones.";
     const searched = `${number(shown.length)} found in ${count(all.length, "change")} since revision ${number(isFull ? all.at(-1).revision : start)}.`;
-    fill(status, paused && "Paused. ", !start ? "Loading …"
+    fill(status, paused && "Paused. ", !isLoaded && !seen ? el("span", { class: "loading" }, "Loading …")
       : words.length && seen ? [searched, end || " “Earlier changes” searches further."]
       : [seen ? `${count(seen, "change")} ${since}.` : `No changes ${since}. New ones appear here as they happen.`, end]);
     if (start) earlier.disabled = isFull || start <= oldest;
@@ -94,57 +98,65 @@ export function open(main, state) {
     if (!paused) frame ||= requestAnimationFrame(draw);
   }
 
-  function setPaused(next) {
-    paused = next;
+  function setPaused(isPaused) {
+    paused = isPaused;
     fill(pause, paused ? "Continue" : "Pause");
     draw();
   }
 
-  /** Lists the changes from the revision `next` on; 0 means that a new list starts with the recent changes. */
-  async function watch(next = 0) {
+  /** Starts a new list with the recent changes. */
+  function watch() {
     stop.abort();
     stop = new AbortController();
-    const { signal } = stop;
-    if (!next) [all, seen, start] = [[], 0, 0];
-    fill(errors);
-    setPaused(paused && next > 0);
-    while (!signal.aborted) {
-      let createdAt = Infinity;
-      try {
-        const now = await currentRevision(range, signal);
-        next ||= Math.max(oldest, now + 1 - recent);
-        start ||= next;
-        drawSoon();
-        const request = { ...prefixRange(range), filters: filter ? [filter] : [], start_revision: next };
-        for await (const reply of stream("watch", { create_request: request }, { signal })) {
-          if (reply.created) createdAt = performance.now();
-          const compacted = Number(reply.compact_revision ?? 0);
-          if (compacted && !seen) {
-            [oldest, next, start] = [compacted, compacted, compacted];
-            break;
-          }
-          if (reply.canceled) {
-            if (compacted) next = 0;
-            throw new ApiError(200, 0, reply.cancel_reason || "The member has ended the watch.");
-          }
-          const events = (reply.events ?? []).map(({ type, kv }) => {
-            const { value, ...change } = keyValue(kv);
-            // Only a preview stays in memory.
-            return { ...change, isDeleted: type === "DELETE", preview: value.length ? preview(value) : "", search: (toText(change.key) ?? nameText(change.key)).toLowerCase() };
-          });
-          if (!events.length) continue;
-          next = events.at(-1).revision + 1;
-          seen += events.length;
-          all = events.reverse().concat(all).slice(0, CHANGES_MAX);
-          drawSoon();
-        }
-      } catch (error) {
-        if (isAborted(error) || signal.aborted) return;
+    [all, seen, start, next, isLoaded] = [[], 0, 0, 0, false];
+    setPaused(false);
+    let isWatching = false;
+    // A watch at a member without a leader stays silent, so a read checks that the list is current.
+    const refreshNow = live(async (options) => {
+      const now = await currentRevision(range, options);
+      if (isWatching) return;
+      next ||= Math.max(oldest, now + 1 - recent);
+      start ||= next;
+      drawSoon();
+      isWatching = true;
+      const startedAt = performance.now();
+      const receiving = receive(options).finally(() => {
+        isWatching = false;
         // Proxies close idle connections, nginx after a minute.
-        if (error.status === 0 && performance.now() - createdAt > RECONNECT_MS) continue;
-        fill(errors, problem(error, () => watch(next)));
-        return;
+        if (performance.now() - startedAt > RECONNECT_MS) refreshNow(true);
+      });
+      await Promise.race([receiving, wait(RECONNECT_MS)]);
+      options.signal.throwIfAborted();
+      isLoaded = true;
+      drawSoon();
+    }, { signal: stop.signal });
+  }
+
+  /**
+   * Adds the changes from the revision `next` on, until the watch ends.
+   * @param {import("./api.js").Options} options
+   */
+  async function receive(options) {
+    const request = { ...prefixRange(range), filters: filter ? [filter] : [], start_revision: next };
+    for await (const reply of stream("watch", { create_request: request }, options)) {
+      const compacted = Number(reply.compact_revision ?? 0);
+      if (compacted) {
+        // A list with a gap would look complete.
+        [all, seen, oldest, next, start] = [[], 0, compacted, compacted, compacted];
+        drawSoon();
+        return receive(options);
       }
+      if (reply.canceled) throw new ApiError(200, 0, reply.cancel_reason || "The member has ended the watch.");
+      if (!reply.events?.length) continue;
+      const events = reply.events.slice(-CHANGES_MAX).map(({ type, kv }) => ({ ...keyValue(kv), isDeleted: type === "DELETE" }));
+      const texts = await previews(events.map(({ value }) => value), options);
+      options.signal.throwIfAborted();
+      // Only a preview stays in memory.
+      const changes = events.map((event, i) => ({ ...event, value: null, preview: texts[i], search: (toText(event.key) ?? nameText(event.key)).toLowerCase() }));
+      next = changes.at(-1).revision + 1;
+      seen += reply.events.length;
+      all = changes.reverse().concat(all).slice(0, CHANGES_MAX);
+      drawSoon();
     }
   }
 
@@ -153,13 +165,13 @@ export function open(main, state) {
     draw();
   }
 
-  function update(next) {
-    range = next.parameters.get("prefix")?.length ? next.parameters.get("prefix") : readablePrefix();
-    filter = route.text(next, "kind");
+  function update(wanted) {
+    range = wanted.parameters.get("prefix")?.length ? wanted.parameters.get("prefix") : readablePrefix();
+    filter = route.text(wanted, "kind");
     if (document.activeElement !== prefix) prefix.value = nameText(range);
-    if (document.activeElement !== text) text.value = route.text(next, "q");
+    if (document.activeElement !== text) text.value = route.text(wanted, "q");
     kind.value = filter;
-    recent = Math.max(RECENT_REVISIONS, Number(route.text(next, "recent")) || 0);
+    recent = Math.max(RECENT_REVISIONS, Number(route.text(wanted, "recent")) || 0);
     const id = `${filter} ${recent} ${nameText(range)}`;
     if (id !== watched) watch();
     watched = id;
@@ -172,14 +184,14 @@ export function open(main, state) {
   fill(main, el("div", { class: "page full" },
     el("h1", null, "Changes"),
     el("div", { class: "bar" }, el("label", { class: "inline" }, "Below ", prefix), text, kind, pause, earlier, button("Clear", clear)),
-    errors, status, rows));
+    status, rows));
   update(state);
   return { update, close: () => stop.abort(), shortcuts: { p: () => setPaused(!paused), t: () => rows.focus() } };
 }
 
 /** Returns the current revision. Unlike a watch, this call asks a user without a login to log in. */
-async function currentRevision(range, signal) {
+async function currentRevision(range, options) {
   const { key } = prefixRange(range);
-  const reply = await call("kv/range", { key, keys_only: true, serializable: true }, { signal });
+  const reply = await call("kv/range", { key, keys_only: true }, options);
   return Number(reply.header.revision);
 }

@@ -132,9 +132,9 @@ function marks(series) {
   const times = (samples, field) => samples.filter((sample) => sample[field]).map(({ time }) => Number(time));
   const elections = [];
   const isNear = (all, time) => all.some((other) => Math.abs(time - other) <= SAMPLE_MS);
-  // A member that was cut off learns of an election only when it returns.
+  // A member that was cut off learns of an election only when it returns, and one that starts does not count its first leader.
   const isConfirmed = (time) => 2 * series.filter((one) => isNear(one.elections, time)).length
-    >= series.filter(({ samples }) => isNear(samples.map((sample) => sample.time), time)).length;
+    >= series.filter(({ samples, starts }) => isNear(samples.map((sample) => sample.time), time) && !isNear([...starts], time)).length;
   for (const one of series) elections.push(...one.elections.filter((time) => isConfirmed(time) && !isNear(elections, time)));
   return [
     ...elections.map((time) => ({ time, kind: "Election", name: "" })),

@@ -5,7 +5,8 @@ import { copyButton, dialog, problem } from "./dialog.js";
 import { EMPTY, nameText, parseName } from "./bytes.js";
 import { call } from "./api.js";
 import { putCommand, putWithLeaseCommand } from "./command.js";
-import { codec, notifyWritten, putIfUnchanged, syntaxQuestion } from "./edit.js";
+import { codec, finishIfWritten, notifyWritten, putIfUnchanged, syntaxQuestion } from "./edit.js";
+import { showFailure } from "./outcome.js";
 import * as route from "./route.js";
 
 /**
@@ -40,22 +41,37 @@ export function createKey(start, source = EMPTY, hasLease = false) {
           errors.replaceChildren(question);
           return;
         }
-        const lease = ttl.value ? (await call("lease/grant", { TTL: ttl.value })).ID : "";
-        let revision;
-        try {
-          ({ revision } = await putIfUnchanged(key, bytes(), 0, lease));
-        } finally {
-          if (lease && !revision) await call("lease/revoke", { ID: lease }).catch(() => {});
-        }
-        if (!revision) throw new Error("This key exists already. Choose another name, or open the key to edit it.");
-        box.close();
-        route.go(route.change({ key, prefix: "", tab: "", at: "", q: "", in: "" }));
-        notifyWritten("Created", key, revision);
+        await create(key, bytes());
       } catch (error) {
         errors.replaceChildren(problem(error));
       }
     },
   });
+
+  /**
+   * @param {Uint8Array} key
+   * @param {Uint8Array} content
+   */
+  async function create(key, content) {
+    const finish = (revision) => {
+      box.close();
+      route.go(route.change({ key, prefix: "", tab: "", at: "", q: "", in: "" }));
+      notifyWritten("Created", key, revision);
+    };
+    const lease = ttl.value ? (await call("lease/grant", { TTL: ttl.value })).ID : "";
+    let [revision, error] = [0, null];
+    try {
+      ({ revision } = await putIfUnchanged(key, content, 0, lease));
+    } catch (failure) {
+      error = failure;
+    }
+    // The end of the lease would delete a key that was created after all.
+    if (lease && !revision && !error?.mayHaveHappened) await call("lease/revoke", { ID: lease }).catch(() => {});
+    if (revision) finish(revision);
+    else if (error) showFailure(errors, error, (options) => finishIfWritten(key, content, finish, options));
+    else throw new Error("This key exists already. Choose another name, or open the key to edit it.");
+  }
+
   value.addEventListener("input", () => errors.replaceChildren());
   name.setSelectionRange(name.value.length, name.value.length);
 }

@@ -1,7 +1,11 @@
 // Dialogs and short messages.
+//
+// A second click or key press must not destroy anything. So a button with the class `danger` is at the left of a dialog,
+// where no other one is, and never gets the focus by itself.
 
 import { button, el, field, fill, newId } from "./dom.js";
-import { count } from "./format.js";
+import { errorText } from "./api.js";
+import { count, name } from "./format.js";
 
 /**
  * Opens a dialog. `actions` are its buttons, next to one that closes it. `onsubmit` runs when the user presses Enter or
@@ -15,7 +19,7 @@ export function dialog(title, { body, actions = [], onsubmit, onclose, wide, clo
   const buttons = el("div", { class: "actions" }, button(closeText, () => box.close()), actions);
   const hint = el("p", { role: "alert" });
   const form = el("form", { method: "dialog" },
-    el("h2", { id: titleId }, title), el("div", { class: "body" }, body), hint, buttons);
+    el("h2", { id: titleId }, title), el("div", { class: "body", tabindex: -1 }, body), hint, buttons);
   const box = el("dialog", { "aria-labelledby": titleId, class: wide ? "wide" : null }, form);
   form.addEventListener("submit", async (event) => {
     event.preventDefault();
@@ -28,6 +32,7 @@ export function dialog(title, { body, actions = [], onsubmit, onclose, wide, clo
       if (submit) submit.disabled = false;
     }
   });
+  const focusStart = () => (form.querySelector("[autofocus]") ?? form.querySelector(".body")).focus();
   let hasText = false;
   const leave = (event) => hasText && event.preventDefault();
   form.addEventListener("input", (event) => { hasText ||= event.target.matches("textarea"); });
@@ -48,6 +53,7 @@ export function dialog(title, { body, actions = [], onsubmit, onclose, wide, clo
   });
   document.body.append(box);
   box.showModal();
+  focusStart();
   return {
     element: box,
     close: () => box.close(),
@@ -57,8 +63,39 @@ export function dialog(title, { body, actions = [], onsubmit, onclose, wide, clo
       fill(form.querySelector(".body"), nextBody);
       const isQuestion = [nextActions].flat().length > 0;
       fill(buttons, button(isQuestion ? closeText : "Close", () => box.close()), nextActions);
+      focusStart();
     },
   };
+}
+
+/** Ignores the second click of a double click, and a held key: they were meant for the button before this one. */
+function ignoreRepetition(event) {
+  const isRepeated = event.type === "click" ? event.detail > 1 : event.repeat && event.key === "Enter";
+  if (!isRepeated || !event.target.closest?.("dialog button, dialog input, .toast button")) return;
+  event.preventDefault();
+  event.stopPropagation();
+}
+
+addEventListener("click", (event) => /** @type {Element} */ (event.target).closest?.("button") && ignoreRepetition(event), true);
+addEventListener("keydown", ignoreRepetition, true);
+
+/** Keys that a list shows. */
+export const LISTED_KEYS_MAX = 200;
+
+/**
+ * Returns a list of the first items, and the number of the others.
+ * @template T
+ * @param {string} label
+ * @param {T[]} items
+ * @param {number} total
+ * @param {(item: T) => HTMLElement} [row] The default is for keys.
+ */
+export function keyList(label, items, total, row = (key) => el("li", null, name(key))) {
+  const shown = items.slice(0, LISTED_KEYS_MAX);
+  return [
+    shown.length > 0 && el("ul", { class: "key-list", tabindex: 0, "aria-label": label }, shown.map(row)),
+    total > shown.length && el("p", null, `… and ${count(total - shown.length, "other key")}`),
+  ];
 }
 
 /** Keys above which a deletion needs more than a click. */
@@ -98,15 +135,18 @@ export function notify(text, action) {
 
 /** Returns the nodes for an error, with its remedy. */
 export function problem(error, retry) {
-  return el("div", { class: "problem", role: "alert" },
-    el("strong", null, error.message ?? String(error)), " ", error.remedy ?? "",
-    retry && button("Try again", retry));
+  return el("div", { class: "problem", role: "alert" }, errorText(error), retry && button("Try again", retry));
 }
 
 /** Returns a button that copies a text, and confirms it. */
 export function copyButton(label, text, attributes) {
   const copy = button(label, async () => {
-    await copyText(typeof text === "function" ? text() : text);
+    try {
+      await copyText(typeof text === "function" ? text() : text);
+    } catch (error) {
+      notify(error.name === "NotAllowedError" ? "The browser does not permit copying. Select the text instead." : errorText(error));
+      return;
+    }
     copy.textContent = "Copied";
     setTimeout(() => { copy.textContent = label; }, 1500);
   }, attributes);

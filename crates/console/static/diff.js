@@ -81,35 +81,64 @@ export function diff(before, after) {
 
 /** Unchanged lines that are shown around changes. */
 const CONTEXT = 3;
-/** Lines that are shown of a large change. */
-const LINES_MAX = 2000;
+/** Lines that are shown of all changes, and of the removed or the added ones at one place. */
+const [LINES_MAX, BLOCK_LINES_MAX] = [2000, 500];
+/** Characters that are shown of a line, and how many of them precede its first change. */
+const [LINE_CHARACTERS_MAX, LEAD_CHARACTERS] = [2000, 200];
 
-/** Returns an element with the differences between two texts. */
+/** Returns an element with the differences between two texts. It names every part that it omits. */
 export function diffView(before, after) {
   if (before === after) return el("p", { class: "empty" }, "There is no difference.");
-  const lines = diff(before, after);
-  const isNear = new Uint8Array(lines.length);
-  lines.forEach(([sign], i) => {
-    if (sign !== " ") isNear.fill(1, Math.max(0, i - CONTEXT), i + CONTEXT + 1);
-  });
+  const blocks = blocksOf(diff(before, after));
   const rows = [];
-  let skipped = 0;
-  const flush = () => {
-    if (skipped) rows.push(el("span", { class: "skipped" }, `${count(skipped, "unchanged line")}\n`));
-    skipped = 0;
+  const skip = (lines, noun) => lines > 0 && rows.push(el("span", { class: "skipped" }, `${count(lines, noun)}\n`));
+  const addChanged = (sign, lines, others) => {
+    lines.slice(0, BLOCK_LINES_MAX).forEach((line, at) => rows.push(lineView(sign, line, others[at])));
+    skip(lines.length - BLOCK_LINES_MAX, sign === "-" ? "further removed line" : "further added line");
   };
-  lines.forEach(([sign, line], i) => {
-    if (!isNear[i]) {
-      skipped += 1;
-      return;
+  for (const [i, { same, removed, added }] of blocks.entries()) {
+    if (rows.length >= LINES_MAX) {
+      rows.push(el("span", { class: "skipped" }, "Further changes are not shown."));
+      break;
     }
-    flush();
-    const kind = { "-": "removed", "+": "added" }[sign];
-    if (rows.length < LINES_MAX) rows.push(el(tag(sign), { class: kind }, `${sign} ${line.slice(0, 2000)}\n`));
-  });
-  flush();
-  if (rows.length >= LINES_MAX) rows.push(el("span", { class: "skipped" }, "Further changes are not shown."));
+    const head = i ? same.slice(0, CONTEXT) : [];
+    const tail = removed.length || added.length ? same.slice(head.length).slice(-CONTEXT) : [];
+    for (const line of head) rows.push(lineView(" ", line));
+    skip(same.length - head.length - tail.length, "unchanged line");
+    for (const line of tail) rows.push(lineView(" ", line));
+    addChanged("-", removed, added);
+    addChanged("+", added, removed);
+  }
   return el("pre", { class: "value diff", tabindex: 0, "aria-label": "Changes" }, rows);
+}
+
+/** Divides the result of `diff` into blocks: unchanged lines, and the changed ones after them. */
+function blocksOf(lines) {
+  const blocks = [];
+  for (const [sign, line] of lines) {
+    const last = blocks.at(-1);
+    if (!last || (sign === " " && last.removed.length + last.added.length)) blocks.push({ same: [], removed: [], added: [] });
+    blocks.at(-1)[{ " ": "same", "-": "removed", "+": "added" }[sign]].push(line);
+  }
+  return blocks;
+}
+
+/**
+ * Returns a line. Of a long one, it shows the part in which it starts to differ from `other`.
+ * @param {string} sign
+ * @param {string} line
+ * @param {string} [other]
+ */
+function lineView(sign, line, other = "") {
+  let same = 0;
+  while (same < line.length && line[same] === other[same]) same += 1;
+  const isLong = Math.max(line.length, other.length) > LINE_CHARACTERS_MAX;
+  const start = isLong ? Math.max(0, same - LEAD_CHARACTERS) : 0;
+  const end = Math.min(line.length, start + LINE_CHARACTERS_MAX);
+  const cut = (characters) => characters > 0 && el("span", { class: "cut" }, `[${count(characters, "character")} not shown]`);
+  // The end of a line can be the only change.
+  const text = line.slice(start, end).replace(/\r$/, sign === " " || other.endsWith("\r") ? "" : "␍");
+  return el(tag(sign), { class: { "-": "removed", "+": "added" }[sign] }, `${sign} `, cut(start), text, cut(line.length - end), "\n");
 }
 
 /** Screen readers announce `ins` and `del`. */
@@ -131,6 +160,9 @@ export function restoreLineEnds(text, original) {
   return parts.slice(0, -1).join("");
 }
 
+/** The lines before, between and after the two versions of a conflict. */
+export const MARKERS = ["<<<<<<< yours", "=======", ">>>>>>> in the store"];
+
 /**
  * Merges two changes of a text. Where both have changed the same lines, the result contains both versions between
  * markers, as in git. Returns the text and the number of such conflicts.
@@ -149,7 +181,7 @@ export function merge(base, mine, theirs) {
     else if (same(right, old)) append(merged, left);
     else {
       conflicts += 1;
-      append(merged, ["<<<<<<< yours", ...left, "=======", ...right, ">>>>>>> in the store"]);
+      append(merged, [MARKERS[0], ...left, MARKERS[1], ...right, MARKERS[2]]);
     }
   };
   for (let at = 0; at < o.length; at += 1) {

@@ -19,6 +19,21 @@ export function fill(element, ...children) {
   return element;
 }
 
+/**
+ * Like `fill`, but keeps the old children if the new ones look the same. So a refresh does not end a selection or a click,
+ * and screen readers announce nothing. The old listeners stay too.
+ */
+export function update(element, ...children) {
+  const next = fill(element.cloneNode(), children);
+  next.normalize();
+  if (!next.isEqualNode(element)) keepFocus(element, () => element.replaceChildren(...next.childNodes));
+}
+
+/** Returns the text that a part of the page shows until its first read. It disappears if that fails. */
+export function loading(text = "Loading …") {
+  return el("p", { class: "empty loading" }, text);
+}
+
 function flat(children) {
   return children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false);
 }

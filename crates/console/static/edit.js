@@ -6,10 +6,11 @@ import { dialog, notify, problem } from "./dialog.js";
 import { EMPTY, equal, fromText, nameText, toBase64, toHex, toText } from "./bytes.js";
 import { call } from "./api.js";
 import { commandLine, putCommand } from "./command.js";
-import { comparison, longText } from "./value.js";
-import { diffView, merge, restoreLineEnds } from "./diff.js";
-import { keysChanged, keyValue } from "./explore.js";
+import { longText, valueDiff } from "./value.js";
+import { MARKERS, merge, restoreLineEnds } from "./diff.js";
+import { get, keysChanged, keyValue } from "./explore.js";
 import { number } from "./format.js";
+import { showFailure } from "./outcome.js";
 import { painted } from "./timer.js";
 import { undoChange } from "./restore.js";
 import { leaseEndedNote, readLease } from "./lease.js";
@@ -42,6 +43,20 @@ export async function putIfUnchanged(key, value, revision, lease = "") {
 export function notifyWritten(text, key, revision) {
   notify(`${text} ${nameText(key)}`, { text: "Undo", run: () => undoChange({ key, rangeEnd: EMPTY }, revision) });
   keysChanged();
+}
+
+/**
+ * Calls `finish` with the revision of a key and returns true, if it has this value.
+ * @param {Uint8Array} key
+ * @param {Uint8Array} value
+ * @param {(revision: number) => void} finish
+ * @param {import("./api.js").Options} options
+ */
+export async function finishIfWritten(key, value, finish, options) {
+  const { kv } = await get(key, 0, options);
+  const isWritten = Boolean(kv) && equal(kv.value, value);
+  if (isWritten) finish(kv.revision);
+  return isWritten;
 }
 
 /** Returns true if a value is a text that a text area can contain. */
@@ -85,27 +100,43 @@ export function codec(value) {
 
 /**
  * Returns a question if a text area contains invalid JSON or YAML. The user can only submit the form after agreeing. The
- * cursor moves to the error.
+ * cursor moves to the error. An object of Kubernetes cannot be saved with one.
  * @param {HTMLTextAreaElement} input
  * @param {Uint8Array} key
  * @param {Uint8Array} before
+ * @param {boolean} [isObject]
  */
-export async function syntaxQuestion(input, key, before) {
+export async function syntaxQuestion(input, key, before, isObject) {
   const error = await syntaxError(input.value, nameText(key), toText(before) ?? "");
   if (!error) return null;
   const { language, position, reason } = error;
   input.setSelectionRange(position, position);
   const lines = input.value.slice(0, position).split("\n");
-  return el("div", { class: "problem", role: "alert" },
-    el("strong", null, `This is not valid ${language}: `), reason && `${reason}; `,
-    `see line ${number(lines.length)}, column ${number(lines.at(-1).length + 1)}.`,
+  const place = `see line ${number(lines.length)}, column ${number(lines.at(-1).length + 1)}.`;
+  if (isObject) throw new Error(`Kubernetes could not read this, because it is not valid ${language}: ${place}`);
+  return question(el("strong", null, `This is not valid ${language}: `), reason && `${reason}; `, place);
+}
+
+/** Returns a warning with which the user must agree before the form can be submitted. */
+function question(...warning) {
+  return el("div", { class: "problem", role: "alert" }, warning,
     el("div", null, el("label", { class: "check" }, el("input", { type: "checkbox", required: true }), "Save it anyway")));
+}
+
+/**
+ * Returns a question if a text has a marker of a conflict, and `null` otherwise.
+ * @param {string} text
+ */
+function markerQuestion(text) {
+  const line = text.split("\n").findIndex((one) => MARKERS.includes(one.trim())) + 1;
+  return line ? question(el("strong", null, "The text still has the markers of a conflict: "), `see line ${number(line)}.`) : null;
 }
 
 /** Bytes of a value above which the browser can need a second or more to show the text area. */
 const SLOW_TEXT = 100_000;
 
-export function editKey(kv) {
+/** Opens the editor. `isObject` is true for an object of Kubernetes in JSON. */
+export function editKey(kv, isObject) {
   const { toEditor, toBytes, note } = codec(kv.value);
   const read = () => toBytes(input.value, base.value);
   const input = el("textarea", { spellcheck: "false", class: kv.bytes > SLOW_TEXT ? "editor long" : "editor" });
@@ -113,6 +144,7 @@ export function editKey(kv) {
   /** The state of the key that the user's text is based on. */
   let base = kv;
   let step = "edit";
+  let hasConflicts = false;
   const box = dialog(`Edit ${nameText(kv.key)}`, { wide: true, body: [], onsubmit: submit });
 
   function submit() {
@@ -137,10 +169,12 @@ export function editKey(kv) {
   }
 
   async function review() {
-    let value, question;
+    let value, warning, difference;
     try {
-      question = await syntaxQuestion(input, kv.key, base.value);
+      const markers = hasConflicts ? markerQuestion(input.value) : null;
+      warning = markers && !isObject ? markers : await syntaxQuestion(input, kv.key, base.value, isObject);
       value = read();
+      difference = await valueDiff(base.value, value);
     } catch (error) {
       errors.replaceChildren(problem(error));
       return;
@@ -151,41 +185,44 @@ export function editKey(kv) {
     }
     step = "review";
     errors.replaceChildren();
-    box.show([question, diffView(...comparison(base.value, value)), commandLine(putCommand(kv.key, value, base.lease ? "--ignore-lease" : "")), errors], [
+    box.show([warning, difference, commandLine(putCommand(kv.key, value, base.lease ? "--ignore-lease" : "")), errors], [
       button("Back", () => edit(() => input.value)), button("Save", null, { type: "submit", class: "primary", autofocus: true }),
     ]);
-    box.element.querySelector("[type=submit]").focus();
   }
 
   async function save(revision, lease = "") {
-    const text = input.value;
-    try {
-      const value = read();
-      const { revision: saved, other } = await putIfUnchanged(kv.key, value, revision, lease);
-      // If the value is the same, an earlier attempt has saved it, and its response was lost.
-      if (other && (other.isDeleted || !equal(other.value, value))) {
-        await conflict(other);
-        return;
-      }
-      const written = saved ?? other.revision;
+    const [text, value] = [input.value, read()];
+    const finish = (written) => {
       // The user can go back and change the text before the response arrives.
       if (input.value === text) box.close();
       else base = { ...base, value, revision: written };
       notifyWritten("Saved", kv.key, written);
+    };
+    let result;
+    errors.replaceChildren();
+    try {
+      result = await putIfUnchanged(kv.key, value, revision, lease);
     } catch (error) {
-      errors.replaceChildren(problem(error));
+      showFailure(errors, error, (options) => finishIfWritten(kv.key, value, finish, options));
+      return;
     }
+    const { revision: saved, other } = result;
+    // If the value is the same, an earlier attempt has saved it, and its response was lost.
+    if (!other || (!other.isDeleted && equal(other.value, value))) finish(saved ?? other.revision);
+    else await conflict(other).catch((error) => errors.replaceChildren(problem(error)));
   }
 
   /** Shows the change of another client, and lets the user decide. */
   async function conflict(other) {
     const oldLease = other.isDeleted ? base.lease : "";
     const lease = oldLease && await readLease(oldLease, {}, false) ? oldLease : "";
+    const difference = other.isDeleted ? longText("(deleted)") : await valueDiff(base.value, other.value);
     step = "conflict";
     const theirs = other.isDeleted ? null : toEditor(other.value);
     const mergeBoth = () => {
       const merged = merge(toEditor(base.value), input.value, theirs);
       base = other;
+      hasConflicts ||= merged.conflicts > 0;
       const text = merged.conflicts
         ? "You both changed the same lines. Choose between the versions at the markers <<<<<<< and >>>>>>>."
         : "Both changes are merged. Review the result.";
@@ -195,13 +232,11 @@ export function editKey(kv) {
       el("p", { role: "alert" }, el("strong", null, other.isDeleted
         ? "Another client has deleted this key since you opened it."
         : "Another client has changed this value since you opened it."), " Its change:"),
-      other.isDeleted ? longText("(deleted)") : diffView(...comparison(base.value, other.value)),
-      oldLease !== lease && leaseEndedNote(), errors,
+      difference, oldLease !== lease && leaseEndedNote(), errors,
     ], [
-      theirs !== null && button("Merge both", mergeBoth, { class: "primary" }),
+      theirs === null ? button("Back", () => edit(() => input.value)) : button("Merge both", mergeBoth, { class: "primary" }),
       button(other.isDeleted ? "Create it again" : "Overwrite with yours", () => save(other.revision, lease), { class: "danger" }),
-    ].filter(Boolean));
-    box.element.querySelector(".actions .primary, .actions .danger").focus();
+    ]);
   }
 
   edit(() => toEditor(kv.value));

@@ -2,7 +2,7 @@
 
 import { EMPTY, concat, equal, fromBase64, toBase64 } from "./bytes.js";
 import { call, stream } from "./api.js";
-import { pause } from "./timer.js";
+import { live } from "./live.js";
 import { separator } from "./separator.js";
 
 /** Converts an entry of a response. Revisions are exact as numbers up to 2^53. */
@@ -63,30 +63,28 @@ async function listBySearch({ prefix, after, limit, revision, deleted }, options
   return { entries, more };
 }
 
-/** Time between two reads of the store's revision. */
-const FOLLOW_MS = 3000;
-
 /**
- * Calls `refresh` when the store may have changed, until `signal` is aborted. Calls it again if it fails or returns false.
- * A watch would transfer every value, and occupy one of the browser's six connections for each tab.
- * @param {(options: import("./api.js").Options) => Promise<boolean | void>} refresh
- * @param {AbortSignal} signal
+ * Like `live`, but after the first success calls `refresh` only if the store has changed, or if it has returned false. A view
+ * of an earlier `revision` never changes. A watch would transfer every value, and occupy one of the browser's six
+ * connections for each tab.
+ * @param {(options: import("./api.js").Options, isFirst: boolean) => Promise<boolean | void>} refresh
+ * @param {{signal: AbortSignal, revision: number, isCostly?: boolean, patience?: number}} options
  */
-export async function follow(refresh, signal) {
-  const options = { signal, isBackground: true };
-  for (let shown; !signal.aborted;) {
-    try {
-      await pause(FOLLOW_MS, signal);
-      const { revision } = (await call("past/times", {}, options)).header;
-      if (revision !== shown && await refresh(options) !== false) shown = revision;
-    } catch {
-      // The header of the page shows whether the members respond.
-    }
-  }
+export function follow(refresh, { revision, ...liveOptions }) {
+  /** The revision of the store before the last read; empty if that is unknown, and `null` before the first success. */
+  let shown = null;
+  live(async (options) => {
+    if (shown !== null && revision) return;
+    const current = shown === null ? "" : (await call("past/times", {}, options)).header.revision;
+    if (current !== shown && await refresh(options, shown === null) !== false) shown = current;
+  }, liveOptions);
 }
 
+/** The results of a search that one request returns. */
+export const SEARCH_RESULTS = 1000;
+
 /** Searches for keys by a part of their names. Yields parts of the result: `{entries, searched, more}`. */
-export async function* search({ prefix, text, after = EMPTY, limit = 1000, revision = 0, deleted = false }, options) {
+export async function* search({ prefix, text, after = EMPTY, limit = SEARCH_RESULTS, revision = 0, deleted = false }, options) {
   const request = { prefix: toBase64(prefix), text, after: toBase64(after), limit, revision, deleted };
   for await (const part of stream("explore/search", request, options)) {
     yield {
@@ -109,6 +107,15 @@ export async function history({ key, before = 0, limit = 100 }, options) {
   };
 }
 
+/** Returns the last state of a deleted key, and `until`, the last revision with it. Returns `null` if it is unknown. */
+export async function lastState(key, options) {
+  const { revisions: [deletion] } = await history({ key, limit: 1 }, options);
+  if (!deletion?.isDeleted) return null;
+  // A large value would not fit into the page of its deletion.
+  const { revisions: [last] } = await history({ key, before: deletion.revision, limit: 1 }, options);
+  return last ? { ...last, until: deletion.revision - 1 } : null;
+}
+
 /**
  * Restores the keys of a range as they were at a revision, or returns what that would change.
  * @param {{key: Uint8Array, rangeEnd?: Uint8Array, revision: number, dryRun?: boolean, unchangedSince?: number, busyKeys?: "FAIL" | "SKIP" | "OVERWRITE", includeLocks?: boolean}} request
@@ -118,11 +125,12 @@ export async function undo({ key, rangeEnd = EMPTY, revision, dryRun = false, un
   const reply = await call("explore/undo", {
     key: toBase64(key), range_end: toBase64(rangeEnd), revision, dry_run: dryRun, unchanged_since: unchangedSince,
     busy_keys: busyKeys, include_locks: includeLocks,
-  }, options);
+  }, { timeout: 0, ...options });
   const skipped = (message) => ({ keys: (message?.keys ?? []).map(fromBase64), count: Number(message?.count ?? 0) });
   return {
     leftOut: { busy: skipped(reply.busy), locks: skipped(reply.locks), expired: skipped(reply.expired) },
     changes: (reply.changes ?? []).map(entry),
+    obstacle: reply.obstacle ?? "",
     puts: Number(reply.puts ?? 0),
     deletes: Number(reply.deletes ?? 0),
     revision: Number(reply.header.revision),

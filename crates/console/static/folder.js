@@ -1,18 +1,19 @@
 // The panel of a folder: all keys with a prefix.
 
-import { button, el, fill, keepFocus } from "./dom.js";
-import { problem } from "./dialog.js";
-import { equal, prefixEnd, prefixRange, toBase64, toText } from "./bytes.js";
+import { button, el, fill, keepFocus, loading, update } from "./dom.js";
+import { notify } from "./dialog.js";
+import { equal, folderLength, prefixEnd, prefixRange, toBase64 } from "./bytes.js";
 import { breadcrumb } from "./key.js";
-import { call, isAborted } from "./api.js";
+import { call, errorText, isAborted } from "./api.js";
 import { commandLine, prefixCommand } from "./command.js";
-import { count, hexId, name, nameBelow, number } from "./format.js";
+import { count, name, nameBelow, number } from "./format.js";
 import { createKey } from "./create.js";
-import { follow, keyValue } from "./explore.js";
-import { CLIENTS_NOTE, leaseClients, leaseLink, readLease } from "./lease.js";
+import { keyValue } from "./explore.js";
+import { CLIENTS_NOTE, isLockKey, leaseLink, readLease, showClients } from "./lease.js";
+import { live } from "./live.js";
 import { removePrefix } from "./remove.js";
 import { restoreFolder, restorePrefix } from "./restore.js";
-import { preview } from "./value.js";
+import { previews } from "./value.js";
 import { numberCell, tableHead } from "./table.js";
 import { exportFolder } from "./transfer.js";
 import { may, mayOpen } from "./rights.js";
@@ -23,11 +24,11 @@ import * as route from "./route.js";
 const SHOWN = 50;
 /** Values that are read with one request. They can be large. */
 const VALUES = 5;
-/** Other keys of a client that are shown with its lock. */
-const KEYS_MAX = 5;
+/** The clients that are shown of a lock, and the other keys of each. */
+const [QUEUE_MAX, KEYS_MAX] = [10, 5];
 
-export async function folderPanel(pane, prefix, { signal, revision }) {
-  const body = el("div", { class: "folder-body" }, el("p", { class: "empty" }, "Loading …"));
+export function folderPanel(pane, prefix, { signal, revision }) {
+  const body = el("div", { class: "folder-body" }, loading());
   const tools = el("div", { class: "tools" });
   fill(pane, el("article", null,
     el("a", { class: "back", href: route.change({ key: "", prefix: "" }) }, "← Keys"),
@@ -36,14 +37,15 @@ export async function folderPanel(pane, prefix, { signal, revision }) {
     fill(body, el("p", { class: "empty" }, "Your roles do not cover this whole folder. The tree has the keys that you may read."));
     return;
   }
-  const failed = (error) => !isAborted(error) && body.prepend(problem(error));
+  const failed = (error) => !isAborted(error) && notify(errorText(error));
   const deleteAll = button("Delete all", () => removePrefix(prefix).catch(failed), { class: "danger" });
   const [total, queue, rows] = [el("strong"), el("div"), el("tbody")];
   const table = el("div", { class: "scroll" }, el("table", null, tableHead(["Key", "Value", "Modified", "Revision"], ["Modified", "Revision"]), rows));
   const note = el("p", { class: "note" }, `The first ${SHOWN} keys. The tree and the search have all of them.`);
   /** The listed rows by `rowId`. Only new ones need a request for their value. */
   let listed = new Map();
-  let clocks = new AbortController();
+  /** The elements for the clients of a lock, by their leases. */
+  const clients = new Map();
   let now = 0;
 
   /** @param {import("./api.js").Options} options */
@@ -52,21 +54,22 @@ export async function folderPanel(pane, prefix, { signal, revision }) {
     const keys = (reply.kvs ?? []).map(keyValue);
     if (!now) drawFrame();
     now = Number(reply.header.revision);
-    fill(total, count(reply.count, "key"));
+    update(total, count(reply.count, "key"));
     [deleteAll.hidden, table.hidden, note.hidden] = [!keys.length, !keys.length, !reply.more];
     if (keys.length !== listed.size || keys.some((kv) => !listed.has(rowId(kv)))) {
       listed = new Map(keys.map((kv) => [rowId(kv), listed.get(rowId(kv)) ?? keyRow(kv, prefix)]));
       keepFocus(rows, () => fill(rows, Array.from(listed.values(), ({ element }) => element)));
-      clocks.abort();
-      clocks = new AbortController();
-      // Leases have no history.
-      if (!revision) fill(queue, await lockQueue(keys, prefix, AbortSignal.any([signal, clocks.signal])));
     }
     for (const row of listed.values()) {
       if (row.hasValue) continue;
-      const { kvs } = await call("kv/range", { ...prefixRange(prefix), key: toBase64(row.key), limit: VALUES, revision: revision || now }, options);
-      for (const kv of kvs.map(keyValue)) listed.get(rowId(kv))?.showValue(kv.value);
+      const page = await call("kv/range", { ...prefixRange(prefix), key: toBase64(row.key), limit: VALUES, revision: revision || now }, options);
+      const kvs = page.kvs.map(keyValue);
+      (await previews(kvs.map(({ value }) => value), options)).forEach((text, i) => listed.get(rowId(kvs[i]))?.showValue(kvs[i], text));
     }
+    // Leases have no history.
+    const isLock = !revision && keys.length > 0 && [...listed.values()].every((row) => row.isInQueue);
+    if (isLock) await showQueue(queue, clients, prefix, options);
+    else fill(queue);
   }
 
   function drawFrame() {
@@ -80,11 +83,7 @@ export async function folderPanel(pane, prefix, { signal, revision }) {
       queue, table, note, commandLine(prefixCommand("get", prefix, revision ? `--rev=${revision}` : "")));
   }
 
-  await refresh({ signal }).catch((error) => {
-    if (!now) fill(body);
-    failed(error);
-  });
-  if (!revision) follow(refresh, signal);
+  live(refresh, { signal });
 }
 
 /** @param {{key: Uint8Array, revision: number}} kv */
@@ -101,43 +100,60 @@ function keyRow({ key, revision }, prefix) {
   return {
     key,
     hasValue: false,
+    isInQueue: false,
     element: el("tr", null,
       el("td", { class: "mono" }, el("a", { href: route.change({ key, prefix: "" }), "data-action": toBase64(key) }, nameBelow(key, prefix))),
       cell, el("td", { class: "number", "data-sort": revision }, revisionTime(revision)), numberCell(revision)),
-    /** @param {Uint8Array} value */
-    showValue(value) {
+    /**
+     * @param {ReturnType<typeof keyValue>} kv
+     * @param {string} preview
+     */
+    showValue(kv, preview) {
       this.hasValue = true;
-      fill(cell, value.length ? preview(value) : "(empty)");
+      this.isInQueue = isLockKey(kv) && folderLength(key) === prefix.length;
+      fill(cell, preview || "(empty)");
     },
   };
 }
 
 /**
- * Shows the owner of a lock or election. Its clients have keys with the id of their lease as name; the oldest key owns the
- * lock (etcd `client/v3/concurrency`).
+ * Shows the holder of a lock or election in `place`, and the clients that wait. The oldest key holds the lock (etcd
+ * `client/v3/concurrency`).
+ * @param {HTMLElement} place
+ * @param {Map<string, HTMLElement>} clients The earlier elements with the clients, which stay until the members respond.
+ * @param {Uint8Array} prefix
+ * @param {import("./api.js").Options} options
  */
-async function lockQueue(keys, prefix, signal) {
-  const id = ({ key }) => toText(key.subarray(prefix.length)) ?? "";
-  if (!keys.length || keys.length >= SHOWN || !keys.every((kv) => /^[0-9a-f]{8,16}$/.test(id(kv)))) return null;
-  const reply = await call("kv/range", prefixRange(prefix), { signal }).catch(() => ({}));
-  const queue = (reply.kvs ?? []).map(keyValue).sort((a, b) => a.created - b.created);
-  if (!queue.length || !queue.every((kv) => kv.lease && id(kv) === hexId(kv.lease))) return null;
-  const clients = leaseClients(queue.map((kv) => kv.lease), { signal });
-  return el("section", { class: "card", "aria-label": "Lock" },
+async function showQueue(place, clients, prefix, options) {
+  const reply = await call("kv/range", { ...prefixRange(prefix), sort_target: "CREATE", sort_order: "ASCEND", limit: QUEUE_MAX }, options);
+  const queue = (reply.kvs ?? []).map(keyValue).filter(isLockKey);
+  // The candidates of an election write their names or addresses into their keys.
+  const names = await previews(queue.map(({ value }) => value), options);
+  const leases = await Promise.all(queue.map(({ lease }) => readLease(lease, options).catch((error) => {
+    // The lease can have keys that the user may not read.
+    if (!/permission denied/.test(error.message)) throw error;
+    return readLease(lease, options, false);
+  })));
+  const known = new Map(clients);
+  clients.clear();
+  for (const { lease } of queue) clients.set(lease, known.get(lease) ?? el("span", null, "…"));
+  const others = Number(reply.count ?? 0) - queue.length;
+  keepFocus(place, () => fill(place, queue.length > 0 && el("section", { class: "card", "aria-label": "Lock" },
     el("h2", null, "Lock or election"),
-    el("ol", null, queue.map((kv, i) => {
-      const details = el("span", null, `lease ${hexId(kv.lease)}`);
-      readLease(kv.lease, { signal }).then((lease) => fill(details, "lease ", leaseLink(kv.lease, lease, { signal }), otherKeys(lease, kv.key)), () => {});
-      return el("li", null, i ? "Waits: " : el("strong", null, "Holds it: "),
-        // The candidates of an election write their names or addresses into their keys.
-        kv.bytes > 0 && [el("code", null, preview(kv.value)), ", "], details, `, since revision ${number(kv.created)}`,
-        el("div", null, "Client: ", clients(kv.lease)));
-    })),
-    el("p", { class: "note" }, CLIENTS_NOTE));
+    el("ol", null, queue.map((kv, i) => el("li", null, i ? "Waits: " : el("strong", null, "Holds it: "),
+      names[i] && [el("code", null, names[i]), ", "], "lease ", leaseLink(kv.lease, leases[i]), otherKeys(leases[i], kv.key),
+      `, since revision ${number(kv.created)}`, el("div", null, "Client: ", clients.get(kv.lease))))),
+    others > 0 && el("p", null, `… and ${count(others, "other client")} after them`),
+    el("p", { class: "note" }, CLIENTS_NOTE))));
+  showClients(new Map(clients), options.signal);
 }
 
 /** Returns links to the other keys of a client with a lock, because they often contain its name. */
 function otherKeys(lease, lockKey) {
-  const keys = (lease?.keys ?? []).filter((key) => !equal(key, lockKey)).slice(0, KEYS_MAX);
-  return keys.length > 0 && [", with the keys ", keys.map((key, i) => [i > 0 && ", ", el("a", { href: route.change({ key, prefix: "" }) }, name(key))])];
+  const keys = (lease?.keys ?? []).filter((key) => !equal(key, lockKey));
+  const link = (key) => el("a", { href: route.change({ key, prefix: "" }), "data-action": `other ${toBase64(key)}` }, name(key));
+  return keys.length > 0 && [
+    ", with the keys ", keys.slice(0, KEYS_MAX).map((key, i) => [i > 0 && ", ", link(key)]),
+    keys.length > KEYS_MAX && ` and ${number(keys.length - KEYS_MAX)} more`,
+  ];
 }

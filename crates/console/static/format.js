@@ -34,8 +34,13 @@ export function count(value, noun) {
   return `${number(value)} ${noun}${Number(value) === 1 ? "" : "s"}`;
 }
 
-/** Returns how many entries of the log a member has not applied yet. */
-export function lagText(entries) {
+/**
+ * Returns how many entries of the log a member has not applied yet.
+ * @param {{lag: number, status?: {leader?: string}}} member
+ */
+export function lagText({ lag: entries, status }) {
+  // Without a leader, a member cannot know what it lacks.
+  if (!Number(status.leader)) return "possibly behind";
   return entries > 0 ? `${number(entries)} ${entries === 1 ? "entry" : "entries"} behind` : "up to date";
 }
 

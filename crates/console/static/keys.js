@@ -1,7 +1,8 @@
 // The view of keys: a search and the tree on the left, the chosen key or folder on the right.
 
 import { button, el, fill, newId } from "./dom.js";
-import { notify, problem } from "./dialog.js";
+import { notify } from "./dialog.js";
+import { errorText } from "./api.js";
 import { EMPTY, equal, fromText, nameText, parseName } from "./bytes.js";
 import { createKey } from "./create.js";
 import { folderPanel } from "./folder.js";
@@ -22,7 +23,6 @@ let openFolders = [];
 
 export function open(main, state) {
   const results = new SearchResults({ onopen: openEntry });
-  const errors = el("div");
   const tree = new Tree({ onopen: openEntry, onerror: showError, open: openFolders });
   const detail = el("section", { class: "detail-pane", "aria-label": "Details" });
   const text = el("input", {
@@ -43,7 +43,7 @@ export function open(main, state) {
   const side = el("section", { class: "side-pane", "aria-label": "Keys" },
     el("h1", { class: "offscreen" }, title),
     el("div", { class: "search" }, text, newKey, importFile),
-    scope, errors, tree.element, results.element,
+    scope, tree.element, results.element,
     el("div", { class: "foot" },
       el("label", { class: "check" }, deleted, "Deleted keys"), separatorMenu(refresh),
       el("span", { class: "grow" }), button("Refresh", refresh, { class: "quiet", title: "Refresh (r)" })));
@@ -70,7 +70,7 @@ export function open(main, state) {
   function showError(error) {
     const { revision } = tree.options;
     if (!revision || !error.isMissingRevision) {
-      fill(errors, problem(error, refresh));
+      notify(errorText(error));
       return;
     }
     const reason = /future/.test(error.message) ? "does not exist yet" : "was removed by a compaction";
@@ -79,7 +79,6 @@ export function open(main, state) {
   }
 
   function refresh() {
-    fill(errors);
     shown = null;
     tree.load();
     results.refresh();

@@ -1,15 +1,15 @@
 // Leases: their remaining time, and their keys. Locks and elections are keys with a lease.
 
-import { button, el, fill } from "./dom.js";
-import { dialog, notify, problem, typedConfirmation } from "./dialog.js";
+import { button, el, fill, update } from "./dom.js";
+import { dialog, keyList, notify, problem, typedConfirmation } from "./dialog.js";
 import { call } from "./api.js";
 import { commandLine } from "./command.js";
-import { count, duration, hexId, name } from "./format.js";
-import { folderLength, fromBase64, nameText, prefixRange, toText } from "./bytes.js";
-import { keysChanged, keyValue } from "./explore.js";
+import { count, duration, hexId } from "./format.js";
+import { folderLength, fromBase64, toBase64, toText } from "./bytes.js";
+import { refreshAll } from "./live.js";
 import { callMembers } from "./members.js";
-import { pause } from "./timer.js";
-import { mayOpen } from "./rights.js";
+import { showFailure } from "./outcome.js";
+import { isAdmin, mayOpen } from "./rights.js";
 import * as route from "./route.js";
 
 /** Returns a lease: `{id, ttl, granted, keys}`, or `null` if it has expired. Without `withKeys`, it has no keys. */
@@ -21,25 +21,11 @@ export async function readLease(id, options, withKeys = true) {
 }
 
 /**
- * Returns the keys that own locks and elections, by the names of their folders. A client that wants a lock has a key with
- * the id of its lease as name; the oldest key owns the lock (etcd `client/v3/concurrency`).
+ * Returns true for the key of a client that holds a lock or waits for it. Its name ends with the id of its lease.
+ * @param {{key: Uint8Array, lease: string}} kv
  */
-export async function lockOwners(leases, options) {
-  const folders = new Map();
-  for (const { id, keys } of leases) {
-    for (const key of keys) {
-      const length = folderLength(key);
-      if (toText(key.subarray(length)) === hexId(id)) folders.set(nameText(key.subarray(0, length)), key.slice(0, length));
-    }
-  }
-  /** @type {[string, ReturnType<typeof keyValue> | null][]} */
-  const owners = await Promise.all(Array.from(folders, async ([folder, prefix]) => {
-    const oldest = { ...prefixRange(prefix), limit: 1, sort_target: "CREATE", sort_order: "ASCEND" };
-    // The user may have access to some keys of the folder only.
-    const reply = await call("kv/range", oldest, options).catch(() => ({}));
-    return [folder, reply.kvs?.length ? keyValue(reply.kvs[0]) : null];
-  }));
-  return new Map(owners);
+export function isLockKey({ key, lease }) {
+  return Boolean(lease) && toText(key.subarray(folderLength(key))) === hexId(lease);
 }
 
 /** Returns the warning for a key that is written again after the end of its lease. */
@@ -47,67 +33,43 @@ export function leaseEndedNote() {
   return el("p", { class: "notice" }, "The lease of this key has ended, so the key will be permanent.");
 }
 
-/** The shortest time between two reads of a lease in seconds. */
-const READ_SECONDS_MIN = 3;
 /** A lease was renewed if its end has moved by more seconds. Smaller differences come from rounding and slow responses. */
 const RENEWED_SECONDS = 1.5;
+/** The next renewal is expected within half of the granted time, and this many seconds. */
+const RENEWAL_DELAY_SECONDS = 6;
+/** Leases whose last reading is kept. */
+const READINGS_MAX = 5000;
+
+/** @type {Map<string, {end: number, renewedUntil: number}>} */
+const readings = new Map();
 
 /**
- * Returns an element with the remaining time of a lease, which `text` formats. It counts down, and shows whether the client
- * renews the lease. `onexpired` is called at the end.
+ * Returns whether the client renews a lease, as the end of a text about its time. The lease must have just been read.
  * @param {{id: string, ttl: number, granted: number}} lease
- * @param {(seconds: number) => string} text
- * @param {{signal: AbortSignal, onexpired?: () => void}} options
  */
-export function timeLeft(lease, text, { signal, onexpired }) {
-  const element = el("span", null, `${text(lease.ttl)}, unless renewed`);
-  const countDown = async () => {
-    // Most clients renew a lease after a third of its time.
-    const period = Math.max(READ_SECONDS_MIN, lease.granted / 10);
-    let [end, nextRead] = [seconds() + lease.ttl, seconds() + period];
-    /** The time until which the next renewal is expected. */
-    let renewedUntil = 0;
-    for (;;) {
-      await pause(1000, signal);
-      if (seconds() >= Math.min(end, nextRead)) {
-        nextRead = seconds() + period;
-        // After an error, the time continues.
-        const current = await readLease(lease.id, { signal, isBackground: true }, false).catch(() => undefined);
-        if (current === null) break;
-        if (current) {
-          const next = seconds() + current.ttl;
-          if (next - end > RENEWED_SECONDS) renewedUntil = seconds() + lease.granted / 2 + 2 * READ_SECONDS_MIN;
-          end = next;
-        }
-      }
-      element.textContent = `${text(end - seconds())}, ${seconds() < renewedUntil ? "but its client renews it" : "unless renewed"}`;
-    }
-    element.textContent = "expired";
-    onexpired?.();
-  };
-  countDown().catch(() => {});
-  return element;
-}
-
-function seconds() {
-  return performance.now() / 1000;
+export function renewalText({ id, ttl, granted }) {
+  const now = performance.now() / 1000;
+  const last = readings.get(id);
+  const isRenewed = last && now + ttl - last.end > RENEWED_SECONDS;
+  const renewedUntil = isRenewed ? now + granted / 2 + RENEWAL_DELAY_SECONDS : last?.renewedUntil ?? 0;
+  if (readings.size > READINGS_MAX) readings.clear();
+  readings.set(id, { end: now + ttl, renewedUntil });
+  return now < renewedUntil ? "but its client renews it" : "unless renewed";
 }
 
 /** Explains why a lease can have no known client. */
 export const CLIENTS_NOTE = "A client is known while the connection on which it has granted or renewed the lease is open. Members that run etcd do not record clients.";
 
 /**
- * Requests the clients of leases from all members. Returns a function that returns an element for the id of one of these
- * leases. The element shows the clients when the members have responded.
+ * Requests the clients of leases from all members, and shows them in the element for each id.
+ * @param {Map<string, HTMLElement>} places
+ * @param {AbortSignal} signal
  */
-export function leaseClients(ids, { signal }) {
-  const results = callMembers("usage/lease-clients", { leases: ids }, { signal, isBackground: true })
+export async function showClients(places, signal) {
+  if (!places.size) return;
+  const results = isAdmin() && await callMembers("usage/lease-clients", { leases: [...places.keys()] }, { signal, isBackground: true })
     .catch((error) => [{ name: "this member", error }]);
-  return (id) => {
-    const element = el("span", { class: "clients" }, "…");
-    results.then((all) => fill(element, clientsText(id, all)));
-    return element;
-  };
+  for (const [id, place] of places) update(place, el("span", { class: "clients" }, results ? clientsText(id, results) : "visible only to root"));
 }
 
 function clientsText(id, results) {
@@ -115,35 +77,56 @@ function clientsText(id, results) {
     .map(({ client, user }) => [el("code", null, client), user && [" as user ", el("bdi", null, user)], ` on ${member}`]));
   if (clients.length) return clients.map((client, i) => [i > 0 && ", ", client]);
   const failed = results.filter(({ error }) => error);
-  if (failed.some(({ error }) => /permission denied/.test(error.message))) return "visible only to root";
   return ["no client is known", failed.length > 0 && ` (no information from ${failed.map((result) => result.name).join(", ")})`];
 }
 
 /** Returns a link to a lease, with its remaining time. */
-export function leaseLink(id, lease, { signal }) {
-  const time = lease ? timeLeft(lease, (left) => `${duration(left)} left`, { signal }) : "expired";
-  return [mayOpen("leases") ? el("a", { href: route.link("leases", { id: hexId(id) }) }, hexId(id)) : hexId(id), ", ", time];
+export function leaseLink(id, lease) {
+  const time = lease ? `${duration(lease.ttl)} left, ${renewalText(lease)}` : "expired";
+  return [mayOpen("leases") ? el("a", { href: route.link("leases", { id: hexId(id) }), "data-action": `lease ${id}` }, hexId(id)) : hexId(id), ", ", time];
 }
 
 /** Revokes a lease after showing the keys that this deletes. */
-export function revokeLease(lease, done) {
+export function revokeLease({ id, keys }, hasNewKeys = false) {
   const errors = el("div");
+  const finish = (text) => {
+    box.close();
+    notify(text);
+    refreshAll();
+  };
+  const finishIfEnded = async (options) => {
+    const hasEnded = !await readLease(id, options, false);
+    if (hasEnded) finish(`The lease ${hexId(id)} has ended`);
+    return hasEnded;
+  };
   const box = dialog("Revoke lease", {
     body: [
-      el("p", null, `This deletes the lease ${hexId(lease.id)} with ${count(lease.keys.length, "key")}. A client that uses it for a lock loses the lock.`),
-      el("ul", { class: "key-list" }, lease.keys.slice(0, 200).map((key) => el("li", null, name(key)))),
-      commandLine(`etcdctl lease revoke ${hexId(lease.id)}`), typedConfirmation(lease.keys.length, hexId(lease.id)), errors,
+      hasNewKeys && el("p", { class: "notice", role: "alert" }, "The lease has new keys, so nothing was revoked."),
+      el("p", null, `This deletes the lease ${hexId(id)} with ${count(keys.length, "key")}. A client that uses it for a lock loses the lock.`),
+      keyList("Keys to delete", keys, keys.length), commandLine(`etcdctl lease revoke ${hexId(id)}`), typedConfirmation(keys.length, hexId(id)), errors,
     ],
-    actions: [button("Revoke", null, { type: "submit", class: "danger", autofocus: true })],
+    actions: [button("Revoke", null, { type: "submit", class: "danger" })],
     onsubmit: async () => {
+      fill(errors);
+      const listed = new Set(keys.map(toBase64));
+      let present;
       try {
-        await call("lease/revoke", { ID: lease.id });
-        box.close();
-        notify(`Revoked lease ${hexId(lease.id)}`);
-        keysChanged();
-        done();
+        present = await readLease(id);
       } catch (error) {
-        errors.replaceChildren(problem(error));
+        fill(errors, problem(error));
+        return;
+      }
+      if (present?.keys.some((key) => !listed.has(toBase64(key)))) {
+        box.close();
+        revokeLease(present, true);
+        return;
+      }
+      try {
+        await call("lease/revoke", { ID: id });
+        finish(`Revoked lease ${hexId(id)}`);
+      } catch (error) {
+        if (/lease not found/.test(error.message)) finish(`The lease ${hexId(id)} has ended`);
+        else showFailure(errors, error, finishIfEnded);
       }
     },
   });

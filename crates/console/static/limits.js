@@ -7,13 +7,23 @@ import { tableHead } from "./table.js";
 
 const COLUMNS = ["Rule", "Use", "State"];
 
+/** @typedef {{target: string, limits?: {name: string, used?: string, max?: string}[], is_report_only?: boolean, is_held?: boolean}} Rule */
+
 /**
- * Returns a table with the rules that the user may see, or `null` without such rules.
+ * Returns the rules that the user may see.
  * @param {import("./api.js").Options} options
+ * @returns {Promise<Rule[]>}
  */
-export async function rulesTable(options) {
-  const { rules } = await call("limits/list", {}, options);
-  if (!rules) return null;
+export async function readRules(options) {
+  return (await call("limits/list", {}, options)).rules ?? [];
+}
+
+/**
+ * Returns a table with rules, or `null` without any.
+ * @param {Rule[]} rules
+ */
+export function rulesTable(rules) {
+  if (!rules.length) return null;
   const rows = rules.map((rule) => stackRow(COLUMNS,
     el("th", { scope: "row", class: "mono" }, rule.target), el("td", null, rule.limits.map(useLine)),
     el("td", null, rule.is_report_only ? "only reports" : "enforced", rule.is_held && ", only in memory")));
@@ -21,7 +31,7 @@ export async function rulesTable(options) {
 }
 
 /** @param {{name: string, used?: string, max?: string}} limit */
-function useLine({ name, used = "0", max = "0" }) {
+export function useLine({ name, used = "0", max = "0" }) {
   const format = name === "bytes" || name === "write-rate" ? size : number;
   return el("div", null, `${name}: ${format(Number(used))} of ${format(Number(max))}`);
 }

@@ -1,8 +1,8 @@
-// The dialog in which the user logs in.
+// The dialogs that a call can need: the login, and the question before a change at another address.
 
 import { button, el, field } from "./dom.js";
 import { dialog } from "./dialog.js";
-import { ApiError, call } from "./api.js";
+import { ApiError, call, errorText } from "./api.js";
 import { setSession, user } from "./session.js";
 import { loadRights } from "./rights.js";
 import { repeat } from "./timer.js";
@@ -40,11 +40,13 @@ export function askForPassword() {
           resolve();
         } catch (error) {
           problem.textContent = /authentication failed/.test(error.message)
-            ? "The user name or the password is wrong." : `${error.message} ${error.remedy ?? ""}`;
+            ? "The user name or the password is wrong." : errorText(error);
           password.select();
         }
       },
       onclose: () => {
+        // Without its rejected token, the page does not ask again by itself.
+        if (!stop.signal.aborted) setSession(null);
         stop.abort();
         reject(new ApiError(401, 16, "You are not logged in."));
       },
@@ -55,5 +57,24 @@ export function askForPassword() {
       // Screen readers announce the text each time when it is drawn.
       if (text !== missing.textContent) missing.textContent = text;
     }, MISSING_MS, stop.signal);
+  });
+}
+
+/**
+ * Asks the user whether changes may be sent to other URLs than the endpoints of `quoratectl console`.
+ * @param {string[]} urls
+ * @returns {Promise<boolean>}
+ */
+export function confirmUrls(urls) {
+  return new Promise((resolve) => {
+    const box = dialog("Send changes to another address?", {
+      body: [
+        el("p", null, "The endpoints of quoratectl console cannot serve this change. The cluster advertises these other addresses:"),
+        el("ul", { class: "mono" }, urls.map((url) => el("li", null, url))),
+        el("p", null, "If you reach the cluster through a tunnel, they can lead to another store on your computer or in your network."),
+      ],
+      actions: [button("Send changes there", () => { resolve(true); box.close(); }, { class: "danger" })],
+      onclose: () => resolve(false),
+    });
   });
 }

@@ -1,15 +1,15 @@
 // Starts the page: chooses the view for the address, and handles the shortcuts.
 
-import { button, el, fill, keepFocus } from "./dom.js";
-import { call } from "./api.js";
+import { button, el, fill, update } from "./dom.js";
+import { call, setUrlsDialog } from "./api.js";
 import { dialog } from "./dialog.js";
-import { health, lostQuorum, readCluster } from "./members.js";
+import { refreshAll, staleNotice } from "./live.js";
+import { followCluster, health, lostQuorum, startReadingCluster } from "./members.js";
 import { logIn, logOut, setLoginDialog, setOperator, user } from "./session.js";
-import { askForPassword } from "./login.js";
+import { askForPassword, confirmUrls } from "./login.js";
 import { nameText } from "./bytes.js";
 import { hexId } from "./format.js";
-import { repeat } from "./timer.js";
-import { loadRights, mayOpen } from "./rights.js";
+import { followRights, loadRights, mayOpen } from "./rights.js";
 import * as access from "./access.js";
 import * as changes from "./changes.js";
 import * as cluster from "./cluster.js";
@@ -96,6 +96,7 @@ const ACTIONS = {
     /** @type {HTMLInputElement} */ (document.getElementById("search"))?.select();
   },
   "?": help,
+  r: refreshAll,
   Escape: () => document.getElementById("toasts").replaceChildren(),
   "@": () => revisionInput.select(),
   e: () => click("button.edit"),
@@ -133,53 +134,33 @@ revisionInput.addEventListener("change", () => {
   route.go(route.read().view === "keys" ? route.change({ at }) : route.link("keys", { at }));
 });
 
-/** Time between two reads of the members' states. */
-const HEALTH_MS = 15_000;
-
-let isReadingHealth = false;
-
 /** The state in the badge, and whether the overview shows a problem. */
 let [shownState, hasProblems] = [null, false];
 
-/** Reads the states of the members. `readCluster` announces them with an event. */
-async function readHealth() {
-  if (isReadingHealth) return;
-  isReadingHealth = true;
-  await readCluster({ isBackground: true }).catch((error) => {
-    // Before the login, and at a learner, the state is unknown.
-    if (error.needsLogin || error.isFromLearner) fill(document.getElementById("health"));
-    else showHealth({ members: [], alarms: [] });
-  });
-  isReadingHealth = false;
-}
-
 /**
  * Shows how many members are healthy, on every page.
- * @param {import("./members.js").Cluster} state
+ * @param {import("./members.js").Cluster | null} state
  */
-function showHealth(state) {
+function showHealth(state, error) {
   shownState = state;
-  const { members, alarms } = state;
-  if (state.id) {
-    const name = document.getElementById("cluster-name");
-    name.title = `Cluster ${hexId(state.id)}: ${members.flatMap((member) => member.urls).join(", ")}`;
-    fill(name, `${hexId(state.id)} (${members.map((member) => member.name).join(", ")})`);
+  const warning = state ? lostQuorum(state) : "";
+  update(quorumWarning, warning || null);
+  const badge = (text, kind) => update(document.getElementById("health"), text && el("a", {
+    href: route.link("cluster"), class: `state ${kind}`, "aria-label": `Members: ${text}`, title: "Healthy members", "data-action": "health",
+  }, text));
+  if (!state) {
+    // Before the login, and at a learner, the member does respond.
+    badge(error?.needsLogin || error?.isFromLearner ? null : "No response", "bad");
+    return;
   }
+  const { members, alarms } = state;
+  const name = document.getElementById("cluster-name");
+  name.title = `Cluster ${hexId(state.id)}: ${members.flatMap((member) => member.urls).join(", ")}`;
+  update(name, `${hexId(state.id)} (${members.map((member) => member.name).join(", ")})`);
   const healthy = members.filter((member) => health(member)[1] === "good").length;
   const kind = hasProblems || healthy * 2 <= members.length ? "bad" : healthy < members.length || alarms.length ? "warn" : "good";
-  // Without a leader, no member is healthy. The doctor then counts those that run.
-  const count = healthy || members.filter((member) => health(member)[0] === "No leader").length;
-  const text = alarms.length ? "Alarm" : members.length ? `${count}/${members.length}` : "No response";
-  const badge = document.getElementById("health");
-  keepFocus(badge, () => fill(badge, el("a", {
-    href: route.link("cluster"), class: `state ${kind}`, "aria-label": `Members: ${text}`, title: healthy ? "Healthy members" : "Running members", "data-action": "health",
-  }, text)));
-  const warning = lostQuorum(state);
-  // Screen readers announce the warning each time when it is drawn.
-  if (warning === quorumWarning.textContent) return;
-  quorumWarning.textContent = warning;
-  if (warning) main.before(quorumWarning);
-  else quorumWarning.remove();
+  if (state.leaderlessSince) badge(warning ? "No quorum" : "No leader", "bad");
+  else badge(alarms.length ? "Alarm" : `${healthy}/${members.length}`, kind);
 }
 
 async function showUser() {
@@ -197,22 +178,20 @@ fill(document.getElementById("views"), links.map(([, link]) => link));
 fill(document.getElementById("tools"),
   // The texts that change are at the left, so that they do not move the others.
   el("span", { id: "user" }), el("span", { id: "health" }), el("label", { for: "revision" }, "Revision"), revisionInput, button("?", help, { "aria-label": "Shortcuts", class: "quiet" }));
-main.before(banner);
+main.before(banner, quorumWarning, staleNotice);
 document.getElementById("skip").addEventListener("click", () => main.focus());
-addEventListener("session", () => {
-  showUser();
-  readHealth();
-});
-addEventListener("cluster", (/** @type {CustomEvent} */ event) => showHealth(event.detail));
+addEventListener("session", showUser);
+followCluster(showHealth);
 addEventListener("problems", (/** @type {CustomEvent} */ event) => {
   hasProblems = event.detail;
   if (shownState) showHealth(shownState);
 });
-addEventListener("unavailable", readHealth);
 setLoginDialog(askForPassword);
+setUrlsDialog(confirmUrls);
 showUser();
 await loadRights();
 addEventListener("rights", reopen);
 addEventListener("hashchange", show);
 show();
-repeat(readHealth, HEALTH_MS);
+startReadingCluster();
+followRights();

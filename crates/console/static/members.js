@@ -2,11 +2,12 @@
 
 import { call } from "./api.js";
 import { hexId } from "./format.js";
+import { live } from "./live.js";
 
 /**
  * @typedef {{id: string, name: string, urls: string[], peerUrls: string[], isLearner: boolean, isOwn: boolean,
  *   isLeader: boolean, lag: number | null, status?: ReturnType<typeof status>, error?: import("./api.js").ApiError}} Member
- * @typedef {{id?: string, members: Member[], leader?: string, alarms: {alarm: string, memberID: string}[]}} Cluster
+ * @typedef {{id?: string, members: Member[], leader?: string, leaderlessSince?: number, alarms: {alarm: string, memberID: string}[]}} Cluster
  */
 
 /** `quoratectl console` serves the page below a secret, and sends its calls to any member. */
@@ -15,21 +16,48 @@ const isLocal = /^\/[0-9a-f]{32}\/$/.test(location.pathname);
 /** Time for the response of a member. The page shows the others only after it. */
 const RESPONSE_MS = 2000;
 
-/** Time for the response of this member, which may be busy. */
-const LIST_MS = 10_000;
+/** The pause between two reads of the members, and the time after which their state counts as unknown. */
+const [PAUSE_MS, PATIENCE_MS] = [2000, 3500];
+
+/** Members that all run need at most this time to elect a leader. */
+const ELECTION_MS = 4000;
 
 /**
- * Returns the state of the cluster: `{members, leader, alarms, id}`. Each member has its id, name, URLs, and either
- * `status` or `error`. Also announces the state with the event `cluster`, so that all parts of the page agree.
+ * The state that all parts of the page show: `undefined` before the first read, and `null` while it is unknown.
+ * @type {Cluster | null | undefined}
+ */
+let latest;
+
+/** Reads the state of the cluster for as long as the page is open. */
+export function startReadingCluster() {
+  live(async (options) => announce(await readCluster(options)), {
+    every: PAUSE_MS, patience: PATIENCE_MS, onstale: (error) => announce(null, error),
+  });
+}
+
+/** @param {Cluster | null} cluster */
+function announce(cluster, error) {
+  latest = cluster;
+  dispatchEvent(new CustomEvent("cluster", { detail: error }));
+}
+
+/**
+ * Calls `draw` with the present state and with each later one. If the state is unknown, it gets `null` and the reason.
+ * @param {(cluster: Cluster | null, error?: any) => void} draw
+ * @param {AbortSignal} [signal]
+ */
+export function followCluster(draw, signal) {
+  addEventListener("cluster", (/** @type {CustomEvent} */ event) => draw(latest, event.detail), { signal });
+  if (latest !== undefined) draw(latest);
+}
+
+/**
+ * Returns the state of the cluster. Each member has its id, name, URLs, and either `status` or `error`.
  * @param {import("./api.js").Options} [options]
  * @returns {Promise<Cluster>}
  */
 export async function readCluster(options) {
-  const [list, alarms] = await Promise.all([
-    call("cluster/member/list", { linearizable: false }, { ...options, timeout: LIST_MS }),
-    // Without a leader, this call gets no response.
-    call("maintenance/alarm", { action: "GET" }, { ...options, timeout: RESPONSE_MS }).catch(() => ({})),
-  ]);
+  const list = await call("cluster/member/list", { linearizable: false }, { ...options, isUrgent: true });
   const own = list.header.member_id;
   const members = await Promise.all((list.members ?? []).map(async (member) => {
     const known = {
@@ -53,23 +81,35 @@ export async function readCluster(options) {
     member.isLeader = member.id === leader;
     member.lag = member.status ? committed - member.status.applied : null;
   }
-  const cluster = {
-    id: list.header.cluster_id, members, leader,
-    alarms: (alarms.alarms ?? []).filter(({ alarm }) => alarm && alarm !== "NONE"),
-  };
-  dispatchEvent(new CustomEvent("cluster", { detail: cluster }));
-  return cluster;
+  // Silence proves nothing: only a member can say that it has no leader.
+  const isLeaderless = !leader && members.some((member) => member.status);
+  const leaderlessSince = isLeaderless ? latest?.leaderlessSince ?? Date.now() : undefined;
+  return { id: list.header.cluster_id, members, leader, leaderlessSince, alarms: alarmsOf(members) };
 }
 
 /**
- * Returns a text with the remedy if too few members respond to elect a leader, and otherwise an empty text.
+ * Returns the alarms in the status of the most current member. The call for alarms would add an entry to the log.
+ * @param {Member[]} members
+ */
+function alarmsOf(members) {
+  const [current] = members.filter((member) => member.status).sort((a, b) => a.lag - b.lag);
+  const found = (current?.status.errors ?? []).map((text) => text.match(/^(?:memberID:(\d+)\s+)?alarm:(\w+)/));
+  return found.filter(Boolean).map(([, memberID = "0", alarm]) => ({ alarm, memberID }));
+}
+
+/**
+ * Returns a text with the remedy if the members cannot elect a leader, and otherwise an empty text.
  * @param {Cluster} cluster
  */
-export function lostQuorum({ members, leader }) {
+export function lostQuorum({ members, leaderlessSince }) {
+  if (!leaderlessSince) return "";
   const voters = members.filter((member) => !member.isLearner);
   const missing = voters.filter((member) => member.error).map((member) => member.name);
-  if (leader || !missing.length || missing.length * 2 < voters.length) return "";
-  return `The cluster has lost its quorum: no response from ${missing.join(", ")}. It serves no requests until more than half of its members are connected. Start them on their data, and check the network. Only if their data is lost for good, see "The quorum is lost" in docs/recovery.md.`;
+  if (missing.length * 2 >= voters.length) {
+    return `The cluster has lost its quorum: no response from ${missing.join(", ")}. It serves no requests until more than half of its members are connected. Start them on their data, and check the network: if they still serve other clients, only this side is cut off. Only if their data is lost for good, see "The quorum is lost" in docs/recovery.md.`;
+  }
+  if (Date.now() - leaderlessSince < ELECTION_MS) return "";
+  return "The cluster has lost its quorum: enough members run, but they elect no leader. It serves no requests until more than half of them are connected. Check the network between their peer URLs.";
 }
 
 /**
@@ -81,7 +121,7 @@ export function lostQuorum({ members, leader }) {
 export async function callMembers(path, body, options) {
   const { members } = await call("cluster/member/list", { linearizable: false }, options);
   return Promise.all(members.map(async ({ ID, name }) => {
-    const result = await call(path, body, { ...options, member: ID, timeout: RESPONSE_MS + (body.period ?? 0) }).then((reply) => ({ reply }), (error) => ({ error }));
+    const result = await call(path, body, { ...options, member: ID, timeout: RESPONSE_MS }).then((reply) => ({ reply }), (error) => ({ error }));
     return { name: name || hexId(ID), ...result };
   }));
 }

@@ -1,22 +1,21 @@
 // The first page: the findings of the doctor, the members, and graphs of the last hours. The member runs the checks.
 
-import { el, fill, keepFocus } from "./dom.js";
-import { problem } from "./dialog.js";
-import { call, isAborted } from "./api.js";
+import { el, fill, loading, update as updateElement } from "./dom.js";
+import { call } from "./api.js";
 import { Charts } from "./charts.js";
 import { commandLine } from "./command.js";
 import { memberCards } from "./summary.js";
 import { duration, number } from "./format.js";
-import { health, readCluster } from "./members.js";
-import { repeat } from "./timer.js";
+import { live } from "./live.js";
+import { followCluster, health } from "./members.js";
 import * as route from "./route.js";
 
 export const title = "Overview";
 
-/** Pauses between two examinations, which take seconds, and between two reads of the members. */
-const [REPORT_MS, MEMBERS_MS] = [15_000, 2000];
-/** Time for a response. */
-const [REPORT_TIMEOUT_MS, SERIES_TIMEOUT_MS] = [15_000, 5000];
+/** The pause between two examinations, which take seconds. */
+const REPORT_MS = 15_000;
+/** Time for the response with a member's samples. */
+const SERIES_TIMEOUT_MS = 5000;
 /** The periods of the graphs, by minutes. Members keep the longest one. */
 const PERIODS = { 15: "Last 15 minutes", 60: "Last hour", 360: "Last 6 hours" };
 const MINUTES_MAX = 360;
@@ -28,7 +27,7 @@ export function open(main) {
   const stop = new AbortController();
   const { signal } = stop;
   const findings = el("div", { class: "findings" }, examining());
-  const cards = el("div", null, "Loading …");
+  const cards = el("div", null, loading());
   const missing = el("p", { class: "note" });
   const period = el("select", { "aria-label": "Period", onchange: () => route.go(route.link("overview", { minutes: period.value })) },
     Object.entries(PERIODS).map(([value, label]) => el("option", { value }, label)));
@@ -37,35 +36,30 @@ export function open(main) {
     el("div", { class: "bar" }, period, missing), charts.element));
   /** @type {import("./charts.js").Series[]} */
   let series = [];
-  let [reported, troubles, isExamining] = ["", "[]", false];
+  /** The members with troubles and the alarms, as a text; `null` while their state is unknown. */
+  let troubles = "[]";
+  let isReadingSeries = false;
   /** The latest state of the members, and their facts in the latest report. */
   let [latest, facts] = [null, []];
 
   function drawCards() {
-    if (latest) keepFocus(cards, () => fill(cards, memberCards(latest, ({ name }) => factLines(facts.find((row) => row.name === name)))));
+    if (latest) updateElement(cards, memberCards(latest, ({ name }) => factLines(facts.find((row) => row.name === name))));
   }
 
-  async function examine(isBackground = false) {
-    if (isExamining) return;
-    isExamining = true;
+  /** @param {import("./api.js").Options} options */
+  async function examine(options) {
     const troublesBefore = troubles;
-    try {
-      const { members, ...report } = await call("doctor/report", {}, { signal, isBackground, timeout: REPORT_TIMEOUT_MS });
-      facts = members;
-      drawCards();
-      const isOutdated = report.well && troubles !== troublesBefore;
-      // The focus and the selected text stay if nothing has changed.
-      if (!isOutdated && JSON.stringify(report) !== reported) {
-        fill(findings, el("p", { class: `verdict state ${KINDS[report.verdict]}` }, report.summary), report.causes.map(findingCard));
-        reported = JSON.stringify(report);
-        announce(!report.well);
-      }
-    } catch (error) {
-      reported = "";
-      if (!isAborted(error)) fill(findings, problem(error, () => examine()));
-    }
-    isExamining = false;
-    if (troubles !== troublesBefore && !signal.aborted) examine(true);
+    const { members, ...report } = await call("doctor/report", {}, options);
+    facts = members;
+    drawCards();
+    if (troubles === null || (report.well && troubles !== troublesBefore)) return;
+    updateElement(findings, el("p", { class: `verdict state ${KINDS[report.verdict]}` }, report.summary), report.causes.map(findingCard));
+    announce(!report.well);
+  }
+
+  /** An earlier verdict says nothing about the present. */
+  function removeVerdict() {
+    updateElement(findings, examining());
   }
 
   /**
@@ -89,30 +83,27 @@ export function open(main) {
     return { id, name, samples, elections, pending: reply.current.elections ?? 0, starts: known.starts.add(Number(reply.start_time)), isMissing: false };
   }
 
-  /** @param {boolean} isBackground */
-  async function readMembers(isBackground) {
-    try {
-      const cluster = await readCluster({ signal, isBackground });
-      latest = cluster;
-      drawCards();
-      // The verdict must not contradict the cards until the next regular examination.
-      const found = JSON.stringify([...cluster.members.filter((member) => health(member)[1] === "bad").map(({ id }) => id), ...cluster.alarms]);
-      if (found !== troubles) {
-        troubles = found;
-        if (!findings.querySelector(".verdict.bad")) {
-          fill(findings, examining());
-          reported = "";
-        }
-        examine(true);
-      }
-      series = await Promise.all(cluster.members.map(readSeries));
-      signal.throwIfAborted();
-      const names = series.filter(({ isMissing }) => isMissing).map(({ name }) => name).join(", ");
-      fill(missing, names && `No new samples from ${names}. Only running members of Quorate have samples.`);
-      update();
-    } catch (error) {
-      if (!isAborted(error)) fill(cards, problem(error));
+  /** @param {import("./members.js").Cluster | null} cluster */
+  async function showMembers(cluster) {
+    // The verdict must not contradict the cards until the next regular examination.
+    const failed = cluster?.members.filter((member) => health(member)[1] === "bad").map(({ id }) => id);
+    const found = cluster && JSON.stringify([...failed, ...cluster.alarms]);
+    if (found !== troubles) {
+      troubles = found;
+      if (!cluster || !findings.querySelector(".verdict.bad")) removeVerdict();
+      if (cluster) examineNow(true);
     }
+    if (!cluster) return;
+    latest = cluster;
+    drawCards();
+    if (isReadingSeries) return;
+    isReadingSeries = true;
+    series = await Promise.all(cluster.members.map(readSeries));
+    isReadingSeries = false;
+    if (signal.aborted) return;
+    const names = series.filter(({ isMissing }) => isMissing).map(({ name }) => name).join(", ");
+    fill(missing, names && `No new samples from ${names}. Only running members of Quorate have samples.`);
+    update();
   }
 
   function update() {
@@ -122,13 +113,13 @@ export function open(main) {
   }
 
   update();
-  repeat(examine, REPORT_MS, signal);
-  repeat(readMembers, MEMBERS_MS, signal);
+  const examineNow = live(examine, { signal, every: REPORT_MS, patience: REPORT_MS, onstale: removeVerdict });
+  followCluster(showMembers, signal);
   signal.addEventListener("abort", () => {
     charts.close();
     announce(false);
   });
-  return { update, close: () => stop.abort(), shortcuts: { r: examine } };
+  return { update, close: () => stop.abort() };
 }
 
 /** @param {{severity: string, text: string, evidence: string, effects?: string[], remedy: string, command: string | null}} finding */
@@ -141,7 +132,7 @@ function findingCard({ severity, text, evidence, effects, remedy, command }) {
 }
 
 function examining() {
-  return el("p", { class: "verdict" }, "Examining the cluster …");
+  return el("p", { class: "verdict loading" }, "Examining the cluster …");
 }
 
 /**

@@ -1,14 +1,16 @@
 // Deletes keys. The user first sees which keys, and can undo the deletion afterwards.
 
 import { button, el, fill } from "./dom.js";
-import { dialog, notify, problem, typedConfirmation } from "./dialog.js";
+import { LISTED_KEYS_MAX, dialog, keyList, notify, problem, typedConfirmation } from "./dialog.js";
 import { ALL_KEYS, EMPTY, compare, concat, equal, folderLength, nameText, prefixEnd, toBase64, toText } from "./bytes.js";
 import { call } from "./api.js";
 import { command, commandLine, prefixCommand } from "./command.js";
-import { count, hexId, name, size } from "./format.js";
-import { keysChanged, keyValue } from "./explore.js";
+import { count, name, size } from "./format.js";
+import { keysChanged, keyValue, lastState } from "./explore.js";
+import { isLockKey } from "./lease.js";
+import { showFailure } from "./outcome.js";
 import { leftOutLists, reportLeftOut } from "./left-out.js";
-import { rangeText, restoreRange, undoChange } from "./restore.js";
+import { rangeText, undoDeletion } from "./restore.js";
 
 /** @import { KeyRange } from "./restore.js" */
 /**
@@ -18,8 +20,6 @@ import { rangeText, restoreRange, undoChange } from "./restore.js";
  * @property {Uint8Array[]} busy The keys that were left out because they have changed.
  */
 
-/** Keys that are listed before a deletion. */
-const SHOWN_MAX = 200;
 /** Names that are read with one request in the search for locks. */
 const PAGE_KEYS = 2000;
 /** Ranges in a transaction. Members accept 128 operations by default. */
@@ -28,7 +28,7 @@ const RANGES_MAX = 50;
 /** @param {{key: Uint8Array, revision: number, bytes: number}} kv */
 export function removeKey(kv) {
   confirmDeletion({
-    title: "Delete key", range: { key: kv.key, rangeEnd: EMPTY }, since: kv.revision, locks: [],
+    title: "Delete key", range: { key: kv.key, rangeEnd: EMPTY }, since: kv.revision, locks: [], first: kv.key,
     body: el("p", null, el("strong", { class: "mono" }, name(kv.key)), ` has a value of ${size(kv.bytes)}.`),
     command: command("del", [kv.key]), question: "Delete",
   });
@@ -40,26 +40,26 @@ export function removeKey(kv) {
  */
 export async function removePrefix(prefix) {
   const range = { key: prefix.length ? prefix : ALL_KEYS, rangeEnd: prefixEnd(prefix) };
-  const reply = await call("kv/range", { ...fields(range), limit: SHOWN_MAX, keys_only: true });
+  const reply = await call("kv/range", { ...fields(range), limit: LISTED_KEYS_MAX, keys_only: true });
   const [total, since, keys] = [Number(reply.count ?? 0), Number(reply.header.revision), names(reply)];
   const locks = await findLocks(range, since);
   const question = locks.length ? "Delete keys" : `Delete ${count(total, "key")}`;
   confirmDeletion({
     title: question, question, range, since, locks, command: prefixCommand("del", prefix),
+    first: keys.find((key) => !locks.some((lock) => equal(lock, key))) ?? keys[0],
     body: [
       el("p", null, "These are all keys", prefix.length > 0 && [" that start with ", el("strong", { class: "mono" }, name(prefix))], ":"),
-      el("ul", { class: "key-list", tabindex: 0, "aria-label": "Keys to delete" }, keys.map((key) => el("li", null, name(key)))),
-      total > keys.length && el("p", null, `… and ${count(total - keys.length, "other key")}`),
+      keyList("Keys to delete", keys, total),
       typedConfirmation(total, nameText(prefix) || "all keys"),
     ],
   });
 }
 
 /**
- * Opens the dialog. `since` is the revision at which the user sees the keys.
- * @param {{title: string, question: string, range: KeyRange, since: number, locks: Uint8Array[], body: unknown, command: string}} deletion
+ * Opens the dialog. `since` is the revision at which the user sees the keys, and `first` the first one to delete.
+ * @param {{title: string, question: string, range: KeyRange, since: number, locks: Uint8Array[], first?: Uint8Array, body: unknown, command: string}} deletion
  */
-function confirmDeletion({ title, question, range, since, locks, body, command: text }) {
+function confirmDeletion({ title, question, range, since, locks, first, body, command: text }) {
   const errors = el("div");
   const isRange = range.rangeEnd.length > 0;
   const lockList = el("div", null, leftOutLists({ locks: { keys: locks, count: locks.length } }));
@@ -68,16 +68,39 @@ function confirmDeletion({ title, question, range, since, locks, body, command: 
     isRange ? "Also delete locks and keys that change, as this command does" : "Delete it anyway");
   /** @type {Progress} */
   const progress = { deleted: 0, revisions: [], busy: [] };
+  /** Whether an attempt may have deleted keys without a response. */
+  let isUncertain = false;
+
+  /**
+   * Ends the dialog and returns true if the keys are gone after such an attempt. The history has the revision for the undo.
+   * @param {import("./api.js").Options} [options]
+   */
+  async function finishIfDeleted(options) {
+    const kept = includeAll.checked ? 0 : locks.length;
+    const remaining = names(await call("kv/range", { ...fields(range), keys_only: true, max_mod_revision: since, limit: kept + 1 }, options));
+    const last = remaining.length <= kept && first && await lastState(first, options);
+    if (!last) return false;
+    box.close();
+    const revisions = [...new Set([last.until + 1, ...progress.revisions])].sort((a, b) => a - b);
+    notify(`Deleted ${isRange ? "the keys" : nameText(range.key)}`, { text: "Undo", run: () => undoDeletion(range, revisions) });
+    keysChanged();
+    return true;
+  }
+
   const box = dialog(title, {
     body: [body, lockList, isRange && choice, commandLine(text), errors],
-    actions: [button(question, null, { type: "submit", class: "danger", autofocus: true })],
+    actions: [button(question, null, { type: "submit", class: "danger" })],
     onsubmit: async () => {
       progress.busy = [];
+      fill(errors);
       try {
         if (includeAll.checked) await deleteUnchanged([range], Number.MAX_SAFE_INTEGER - 1, progress);
         else await deleteUnchanged(without(range, locks), since, progress);
+        if (isUncertain && await finishIfDeleted()) return;
       } catch (error) {
-        fill(errors, problem(error), progress.deleted > 0 && el("p", null, `Deleted ${count(progress.deleted, "key")} before this error.`));
+        isUncertain ||= error.mayHaveHappened;
+        showFailure(errors, error, finishIfDeleted);
+        if (progress.deleted) errors.append(el("p", null, `Deleted ${count(progress.deleted, "key")} before this error.`));
         return;
       }
       const { deleted, revisions, busy } = progress;
@@ -87,9 +110,7 @@ function confirmDeletion({ title, question, range, since, locks, body, command: 
       }
       box.close();
       reportLeftOut({ busy: { keys: busy, count: busy.length } });
-      // Other clients can have changed keys between two transactions, so the user must see the changes first.
-      const undo = () => (revisions.length > 1 ? restoreRange({ ...range, revision: revisions[0] - 1 }) : undoChange(range, revisions[0]));
-      if (deleted) notify(`Deleted ${rangeText(deleted, range)}`, { text: "Undo", run: undo });
+      if (deleted) notify(`Deleted ${rangeText(deleted, range)}`, { text: "Undo", run: () => undoDeletion(range, revisions) });
       else notify(busy.length || locks.length ? "No key was deleted." : "Another client has already deleted this.");
       keysChanged();
     },
@@ -151,7 +172,7 @@ async function findLocks(range, revision) {
       const span = fields({ key: candidates[0], rangeEnd: successor(candidates.at(-1)) });
       // Compat: a response without values has the leases only if it is sorted by value.
       const { kvs } = await call("kv/range", { ...span, keys_only: true, sort_target: "VALUE", revision });
-      for (const kv of kvs.map(keyValue)) if (kv.lease && lastPart(kv.key) === hexId(kv.lease)) locks.push(kv.key);
+      for (const kv of kvs.map(keyValue)) if (isLockKey(kv)) locks.push(kv.key);
     }
     if (!page.more) return locks.sort(compare);
     key = successor(keys.at(-1));

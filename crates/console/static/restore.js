@@ -1,15 +1,15 @@
 // Restores keys as they were at a revision. The user first sees the changes.
 
 import { button, el, field, fill } from "./dom.js";
-import { dialog, notify, problem, typedConfirmation } from "./dialog.js";
-import { ALL_KEYS, nameText, prefixEnd } from "./bytes.js";
+import { dialog, keyList, notify, problem, typedConfirmation } from "./dialog.js";
+import { ALL_KEYS, EMPTY, nameText, prefixEnd } from "./bytes.js";
 import { count, name, number } from "./format.js";
 import { commandLine, undoCommand } from "./command.js";
-import { diffView } from "./diff.js";
-import { comparison, displayText } from "./value.js";
+import { valueDiff } from "./value.js";
 import { leaseEndedNote, readLease } from "./lease.js";
 import { leftOutLists, reportLeftOut } from "./left-out.js";
-import { prepare } from "./kubernetes.js";
+import { describe } from "./kubernetes.js";
+import { changeErrorText, showFailure } from "./outcome.js";
 import * as explore from "./explore.js";
 
 /** @typedef {{key: Uint8Array, rangeEnd: Uint8Array}} KeyRange `rangeEnd` is empty for a single key. */
@@ -45,10 +45,36 @@ export async function undoChange(range, revision) {
   } catch (error) {
     // Another client has changed a key since: the user sees all changes before they are made.
     if (error.code === ABORTED) return restoreRange({ ...range, revision: revision - 1 });
-    notify(`The change could not be undone: ${error.message} ${error.remedy ?? ""}`, {
-      text: "Try again", run: () => undoChange(range, revision),
-    });
+    reportFailedUndo(error, () => undoChange(range, revision));
   }
+}
+
+/**
+ * Brings back the keys that this page has deleted in a range, at these revisions. Keys that any client has written since
+ * stay as they are.
+ * @param {KeyRange} range
+ * @param {number[]} revisions
+ */
+export async function undoDeletion(range, revisions) {
+  if (!range.rangeEnd.length) return undoChange(range, revisions[0]);
+  let [restored, leftOut] = [0, {}];
+  try {
+    for (const revision of revisions.toReversed()) {
+      const result = await explore.undo({ ...range, revision: revision - 1, unchangedSince: revision, busyKeys: "SKIP" });
+      [restored, leftOut] = [restored + result.puts, result.leftOut];
+    }
+  } catch (error) {
+    return reportFailedUndo(error, () => undoDeletion(range, revisions));
+  }
+  notify(`Restored ${rangeText(restored, range)}`);
+  reportLeftOut(leftOut);
+  explore.keysChanged();
+}
+
+/** @param {() => unknown} retry */
+function reportFailedUndo(error, retry) {
+  if (error.isMissingRevision) notify("The change cannot be undone here, because a compaction has removed the earlier state. quoratectl undo --from restores it from a backup.");
+  else notify(`${error.mayHaveHappened ? "" : "The change could not be undone. "}${changeErrorText(error)}`, { text: "Try again", run: retry });
 }
 
 /** @param {{lease: string} | null} kv */
@@ -78,16 +104,27 @@ export async function restoreRange({ key, rangeEnd, revision, includeLocks = fal
         const { puts, deletes, leftOut } = await explore.undo({ ...request, busyKeys, unchangedSince: preview.revision });
         box.close();
         reportLeftOut(leftOut);
-        notify(`Restored ${rangeText(puts + deletes, { key, rangeEnd })}`, {
-          text: "Undo", run: () => restoreRange({ key, rangeEnd, revision: preview.revision }),
-        });
-        explore.keysChanged();
+        finish(puts + deletes);
       } catch (error) {
-        if (error.code !== ABORTED) fill(errors, problem(error));
-        else fill(errors, problem(new Error("Another client has changed this key since you opened this dialog."), () => reopen()), busyChoice);
+        if (error.code === ABORTED && !isRange && /has changed/.test(error.message)) {
+          fill(errors, problem(new Error("Another client has changed this key since you opened this dialog."), () => reopen()), busyChoice);
+        } else showFailure(errors, error, finishIfRestored);
       }
     },
   });
+  const finish = (total) => {
+    notify(`Restored ${rangeText(total, { key, rangeEnd })}`, { text: "Undo", run: () => restoreRange({ key, rangeEnd, revision: preview.revision }) });
+    explore.keysChanged();
+  };
+  const finishIfRestored = async (options) => {
+    const { puts, deletes } = await explore.undo({ ...request, dryRun: true }, options);
+    if (puts + deletes >= preview.puts + preview.deletes) return false;
+    box.close();
+    // The restoration of a folder can end halfway, so a new dialog shows what remains.
+    if (puts + deletes) restoreRange(request);
+    finish(preview.puts + preview.deletes - puts - deletes);
+    return true;
+  };
   const busyChoice = el("label", { class: "check" }, includeBusy, "Also overwrite new changes of other clients");
   let preview;
   let difference;
@@ -107,7 +144,10 @@ export async function restoreRange({ key, rangeEnd, revision, includeLocks = fal
     box.show([skipped, lockChoice, el("p", null, `${subject} the same state now as at revision ${number(revision)}.`)], []);
     return;
   }
-  const rest = puts + deletes - changes.length;
+  if (preview.obstacle) {
+    box.show(problem(new Error(`Nothing can be restored, because ${preview.obstacle}.`)), []);
+    return;
+  }
   const command = el("div");
   includeBusy.onchange = () => {
     const text = undoCommand(key, rangeEnd, revision, `${includeLocks ? " --include-locks" : ""}${includeBusy.checked ? " --include-busy" : ""}`);
@@ -115,16 +155,14 @@ export async function restoreRange({ key, rangeEnd, revision, includeLocks = fal
   };
   includeBusy.dispatchEvent(new Event("change"));
   box.show([
-    el("p", null, isRange ? [key === ALL_KEYS ? "All keys" : ["Keys that start with ", el("strong", { class: "mono" }, name(key))], ` will be as they were at revision ${number(revision)}: ${count(puts, "key")} restored, ${number(deletes)} deleted.`]
+    el("p", null, isRange ? [key === ALL_KEYS ? "All keys" : ["Keys that start with ", el("strong", { class: "mono" }, name(key))], ` will be as they were at revision ${number(revision)}: ${count(puts, "key")} restored, ${number(deletes)} deleted. This replaces all later values, also those of other clients.`]
       : [el("strong", { class: "mono" }, name(key)), deletes ? ` will be deleted, because it did not exist at revision ${number(revision)}.`
         : ` will be as it was at revision ${number(revision)}, with the value written at revision ${number(difference.written)}. Other keys do not change.`]),
-    isRange ? el("ul", { class: "key-list", tabindex: 0, "aria-label": "Changed keys" }, changes.map((change) =>
-      el("li", { class: change.isDeleted ? "removed" : "added" }, change.isDeleted ? "Delete " : "Restore ", name(change.key))))
+    isRange ? keyList("Changed keys", changes, puts + deletes, (change) =>
+      el("li", { class: change.isDeleted ? "removed" : "added" }, change.isDeleted ? "Delete " : "Restore ", name(change.key)))
       : difference.view,
-    rest > 0 && el("p", null, `… and ${count(rest, "other key")}`),
     skipped, lockChoice, isRange && busyChoice, command, typedConfirmation(deletes, key === ALL_KEYS ? "all keys" : nameText(key)), errors,
-  ], button(question, null, { type: "submit", class: "primary" }));
-  box.element.querySelector("[autofocus], [type=submit]").focus();
+  ], button(question, null, { type: "submit", class: "danger" }));
 }
 
 /**
@@ -134,13 +172,14 @@ export async function restoreRange({ key, rangeEnd, revision, includeLocks = fal
  */
 async function singleDiff(key, revision) {
   const [then, now] = await Promise.all([explore.get(key, revision), explore.get(key)]);
-  await prepare(then.kv?.value, now.kv?.value);
-  const texts = now.kv && then.kv ? comparison(now.kv.value, then.kv.value)
-    : [now, then].map(({ kv }) => (kv ? displayText(kv.value) : ""));
+  const [present, restored] = [now, then].map(({ kv }) => kv?.value ?? EMPTY);
   const isPermanent = !now.kv && await hasEndedLease(then.kv);
-  const terminating = /^ +"?deletionTimestamp"?: "/m.test(texts[1])
+  const [{ object, encryption_key: encryptionKey }] = await describe([restored]);
+  const encrypted = encryptionKey
+    && el("p", { class: "notice" }, `This object is encrypted with the key ${encryptionKey}. Check that the API servers still have this key: without it, every list of such objects fails.`);
+  const terminating = object?.is_terminating
     && el("p", { class: "notice" }, "Kubernetes will delete this object again, because it has a deletionTimestamp. Restore an earlier revision.");
-  return { view: [diffView(...texts), terminating, isPermanent && leaseEndedNote()], written: then.kv?.revision };
+  return { view: [await valueDiff(present, restored), terminating, encrypted, isPermanent && leaseEndedNote()], written: then.kv?.revision };
 }
 
 /**

@@ -3,12 +3,13 @@
 import { ALL_KEYS, compare, concat, equal, fromBase64, prefixEnd } from "./bytes.js";
 import { call } from "./api.js";
 import { user } from "./session.js";
+import { repeat } from "./timer.js";
 
 /** @typedef {{kind: string, key: Uint8Array, end: Uint8Array}} Permission */
 /** @typedef {{name: string, permissions: Permission[]}} Role */
 
 /** Without a leader, the calls get no response. */
-const OPTIONS = { isBackground: true, timeout: 2000 };
+const OPTIONS = { isBackground: true, isUrgent: true, timeout: 2000 };
 
 /**
  * The limits of the user; `null` for root, without a login, and while they are unknown.
@@ -16,18 +17,51 @@ const OPTIONS = { isBackground: true, timeout: 2000 };
  */
 let limits = null;
 
-/** Reads the rights, and announces a change with the event `rights`. */
+/** The pause between two checks for changes of users and roles. */
+const CHECK_MS = 3000;
+
+/** The result of `accessVersion` for which `limits` applies. */
+let loadedFor = "";
+
+/**
+ * Returns a text that changes with the login, and with any user or role. Each call of the service Auth would add an entry to
+ * the log.
+ * @param {import("./api.js").Options} options
+ */
+export async function accessVersion(options) {
+  const reply = await call("past/times", {}, options).catch((error) => {
+    if (!error.isMissing) throw error;
+    return {};
+  });
+  return `${user()} ${reply.auth_revision}`;
+}
+
+/** Reads the rights unless they are current, and announces a change with the event `rights`. After an error, they stay. */
 export async function loadRights() {
   const before = JSON.stringify(limits);
-  limits = user() ? await readLimits().catch(() => null) : null;
+  try {
+    const current = user() && await accessVersion(OPTIONS);
+    if (current !== loadedFor) limits = user() && (await call("auth/status", {}, OPTIONS)).enabled ? await readLimits() : null;
+    loadedFor = current;
+  } catch {
+    // The parts of the page report the same cause.
+  }
   if (JSON.stringify(limits) !== before) dispatchEvent(new Event("rights"));
+}
+
+/** Keeps the rights current for as long as the page is open. */
+export function followRights() {
+  repeat(loadRights, CHECK_MS);
 }
 
 async function readLimits() {
   const { roles = [] } = await call("auth/user/get", { name: user() }, OPTIONS);
   if (roles.includes("root")) return null;
   // The list needs the permission to read all keys with a lease.
-  const listsLeases = await call("lease/leases", {}, OPTIONS).then(() => true, () => false);
+  const listsLeases = await call("lease/leases", {}, OPTIONS).then(() => true, (error) => {
+    if (/permission denied/.test(error.message)) return false;
+    throw error;
+  });
   return { roles: await Promise.all(roles.map((role) => readRole(role, OPTIONS))), listsLeases };
 }
 

@@ -44,10 +44,14 @@ export function logOut() {
   location.reload();
 }
 
+export function isLoggingIn() {
+  return login !== null;
+}
+
 /** Lets the user log in, unless another call has already replaced the rejected token. */
 export function logIn(rejected = token()) {
   if (operator !== undefined) return Promise.reject(new Error("Start `quoratectl console` again, with --user or with a certificate."));
-  if (token() !== rejected) return Promise.resolve();
+  if (token() && token() !== rejected) return Promise.resolve();
   login ??= askForPassword().finally(() => { login = null; });
   return login;
 }

@@ -1,47 +1,34 @@
 // What the view of keys shows before the user has chosen a key: the state of the cluster, and where to start.
 
-import { el, fill, keepFocus } from "./dom.js";
-import { problem } from "./dialog.js";
-import { ALARMS, health, readCluster } from "./members.js";
+import { el, fill, loading, update } from "./dom.js";
+import { ALARMS, followCluster, health } from "./members.js";
 import { ALL_KEYS, toBase64 } from "./bytes.js";
-import { call, isAborted } from "./api.js";
+import { call, errorText } from "./api.js";
 import { lagText, number, size } from "./format.js";
-import { repeat } from "./timer.js";
-import { mayOpen } from "./rights.js";
+import { live } from "./live.js";
+import { may, mayOpen } from "./rights.js";
 import * as route from "./route.js";
 
-/** Time between two reads of the state. */
-const REFRESH_MS = 5000;
-
 /** Shows the current state. With a `revision`, the number of keys is that of this revision. */
-export async function summaryPanel(pane, { signal, revision }) {
-  const state = el("div", null, el("p", { class: "empty" }, "Loading …"));
+export function summaryPanel(pane, { signal, revision }) {
+  const state = el("div", null, loading());
   const warnings = el("div");
   fill(pane, el("article", { class: "overview" }, el("h1", null, "Cluster"), warnings, state, tips()));
-  let warned = "[]";
-  const refresh = async (isBackground) => {
-    try {
-      const [cluster, keys] = await read(revision, { signal, isBackground });
-      keepFocus(state, () => fill(state, facts(cluster, keys, revision), memberCards(cluster)));
-      // Screen readers announce an alarm each time when it is drawn.
-      const raised = JSON.stringify(cluster.alarms);
-      if (raised !== warned) fill(warnings, alarms(cluster));
-      warned = raised;
-    } catch (error) {
-      if (!isAborted(error)) fill(state, problem(error));
-    }
+  let [cluster, keys] = [null, null];
+  const draw = () => {
+    if (!cluster) return;
+    update(state, facts(cluster, keys, revision), memberCards(cluster));
+    update(warnings, alarms(cluster));
   };
-  await repeat(refresh, REFRESH_MS, signal);
-}
-
-/** Returns the cluster, and the response with the number of keys. */
-function read(revision, options) {
-  const all = { key: toBase64(ALL_KEYS), range_end: toBase64(ALL_KEYS), count_only: true, revision };
-  return Promise.all([
-    readCluster(options),
-    // A user without access to all keys still sees the members.
-    call("kv/range", all, options).catch(() => null),
-  ]);
+  followCluster((latest) => {
+    cluster = latest;
+    draw();
+  }, signal);
+  if (!may("READ", ALL_KEYS, ALL_KEYS)) return;
+  live(async (options) => {
+    keys = await call("kv/range", { key: toBase64(ALL_KEYS), range_end: toBase64(ALL_KEYS), count_only: true, revision }, options);
+    draw();
+  }, { signal });
 }
 
 function facts({ members: all, alarms: raised }, keys, revision) {
@@ -73,8 +60,8 @@ export function memberCards({ members: all }, details) {
     return el("a", { class: "card", href: route.link("cluster"), "data-action": `show ${member.id}` },
       el("strong", null, member.name), el("span", { class: `state ${kind}` }, word),
       el("span", { class: "note" }, member.status
-        ? `${size(member.status.bytes)}, ${lagText(member.lag)}`
-        : member.error.message),
+        ? `${size(member.status.bytes)}, ${lagText(member)}`
+        : errorText(member.error)),
       details?.(member));
   }));
 }

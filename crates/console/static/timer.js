@@ -9,13 +9,10 @@ export async function pause(time, signal) {
   signal?.throwIfAborted();
 }
 
-/**
- * Calls `refresh` until `signal` is aborted, with pauses. Its argument is false for the first call, and true for later ones,
- * which must not ask the user to log in.
- */
-export async function repeat(refresh, time, signal) {
-  for (let isBackground = false; !signal?.aborted; isBackground = true) {
-    await refresh(isBackground);
+/** Calls `work` until `signal` is aborted, with pauses. The visible parts of a page use `live` instead. */
+export async function repeat(work, time, signal) {
+  while (!signal?.aborted) {
+    await work();
     await pause(time, signal).catch(() => {});
   }
 }

@@ -35,35 +35,46 @@ export class Tree {
   }
 
   /** Loads the tree again. Open folders stay open. */
-  async load(options = this.options) {
+  load(options = this.options) {
     this.stop.abort();
     this.stop = new AbortController();
     const { signal } = this.stop;
     this.options = options;
     const open = this.openFolders();
-    try {
-      const rows = await this.page(EMPTY, EMPTY, 0, signal);
-      // A single folder, such as "/", is open at first, because it would hide everything else.
-      let onlyRow = onlyFolder(rows);
-      for (let i = 0; i < rows.length; i += 1) {
-        const { entry, depth } = rows[i];
-        if (!entry?.isFolder || !(rows[i] === onlyRow || open.some((key) => equal(key, entry.key)))) continue;
-        rows[i].isOpen = true;
-        const page = await this.page(entry.key, EMPTY, depth + 1, signal);
-        if (rows[i] === onlyRow) onlyRow = onlyFolder(page);
-        rows.splice(i + 1, 0, ...page);
+    explore.follow(async ({ isBackground }, isFirst) => {
+      try {
+        return isFirst ? await this.start(open, signal, isBackground) : await this.refresh(signal);
+      } catch (error) {
+        if (error.isMissingRevision) this.onerror(error);
+        throw error;
       }
-      this.replaceRows(rows);
-      this.reveal(this.selected);
-      if (!options.revision) explore.follow(() => this.refresh(signal), signal);
-    } catch (error) {
-      if (!isAborted(error)) this.onerror(error);
-    }
+    }, { signal, revision: options.revision, isCostly: true });
   }
 
   /**
-   * Updates the rows without scrolling. Folders of which further pages are loaded keep their entries. Returns false if the
-   * update must be repeated.
+   * Loads the first rows, and those of the folders with the names `open`.
+   * @param {Uint8Array[]} open
+   * @param {AbortSignal} signal
+   * @param {boolean} isBackground
+   */
+  async start(open, signal, isBackground) {
+    const rows = await this.page(EMPTY, EMPTY, 0, signal, isBackground);
+    // A single folder, such as "/", is open at first, because it would hide everything else.
+    let onlyRow = onlyFolder(rows);
+    for (let i = 0; i < rows.length; i += 1) {
+      const { entry, depth } = rows[i];
+      if (!entry?.isFolder || !(rows[i] === onlyRow || open.some((key) => equal(key, entry.key)))) continue;
+      rows[i].isOpen = true;
+      const page = await this.page(entry.key, EMPTY, depth + 1, signal, isBackground);
+      if (rows[i] === onlyRow) onlyRow = onlyFolder(page);
+      rows.splice(i + 1, 0, ...page);
+    }
+    this.replaceRows(rows);
+    this.reveal(this.selected);
+  }
+
+  /**
+   * Updates the rows without scrolling. Returns false if the update must be repeated.
    * @param {AbortSignal} signal
    */
   async refresh(signal) {
@@ -72,7 +83,7 @@ export class Tree {
     const rows = [];
     const add = async (prefix, depth) => {
       const known = old.filter((row) => equal(row.prefix, prefix));
-      for (const row of known.some(({ isFurther }) => isFurther) ? known : await this.page(prefix, EMPTY, depth, signal, true)) {
+      for (const row of known.some(({ isFurther }) => isFurther) ? await this.reread(known, signal) : await this.page(prefix, EMPTY, depth, signal, true)) {
         const isOpen = row.entry?.isFolder && open.some((key) => equal(key, row.entry.key));
         rows.push({ ...row, isOpen });
         if (isOpen) await add(row.entry.key, depth + 1);
@@ -84,6 +95,35 @@ export class Tree {
     const text = (all) => all.map(({ entry }) => entry && `${entry.key} ${detailText(entry)}`).join("\n");
     if (text(rows) !== text(old)) this.replaceRows(rows);
     return true;
+  }
+
+  /**
+   * Returns the present rows for those of a folder with further pages. The entries that are not loaded stay so.
+   * @param {AbortSignal} signal
+   */
+  async reread(known, signal) {
+    const [{ prefix, depth }] = known;
+    const rows = [];
+    /** Adds the entries after the name `after`, up to the name `last`, or up to the end of the folder without it. */
+    const add = async (after, last) => {
+      for (let next = after; next && !(last && compare(next, last) >= 0);) {
+        const page = await this.page(prefix, next, depth, signal, true);
+        next = page.at(-1)?.next;
+        const wanted = page.filter(({ entry }) => entry && !(last && compare(entry.key, last) > 0));
+        rows.push(...wanted.map((row) => ({ ...row, isFurther: true })));
+      }
+    };
+    let after = EMPTY;
+    for (const gap of known.filter(({ entry }) => !entry)) {
+      await add(after, gap.next);
+      rows.push(gap);
+      if (!gap.until) return rows;
+      // No request starts with a name, so the first entry after a gap stays.
+      rows.push(...known.filter(({ entry }) => entry && equal(entry.key, gap.until)));
+      after = gap.until;
+    }
+    await add(after, null);
+    return rows;
   }
 
   /** Returns the names of the open folders. */

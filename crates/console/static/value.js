@@ -1,23 +1,25 @@
 // Shows a value as text, JSON, YAML, hexadecimal numbers or a Kubernetes object.
 
 import { button, el, fill } from "./dom.js";
-import { copyButton } from "./dialog.js";
-import { hex2, nameText, toText } from "./bytes.js";
+import { copyButton, notify } from "./dialog.js";
+import { errorText } from "./api.js";
+import { diffView } from "./diff.js";
+import { equal, hex2, nameText, toText } from "./bytes.js";
 import { size } from "./format.js";
 import * as json from "./json.js";
-import { isSecret, objectText, summary } from "./kubernetes.js";
+import { describe, summaries } from "./kubernetes.js";
 import { coloured, looksLikeYaml } from "./syntax.js";
 
 /**
  * The formats in the order of preference, with a function that returns the text, or `null` if it does not fit.
- * @type {[string, (bytes: Uint8Array) => string | null][]}
+ * @type {[string, (bytes: Uint8Array, description: import("./kubernetes.js").Description) => string | null][]}
  */
 const FORMATS = [
-  ["Kubernetes", (bytes) => objectText(bytes)],
+  ["Kubernetes", (_, { object }) => object?.text ?? null],
   ["JSON", (bytes) => withJson(bytes, json.toJson)],
   ["Text", toPlainText],
   ["YAML", (bytes) => withJson(bytes, json.toYaml)],
-  ["Hex", toHexDump],
+  ["Hex", (bytes) => toHexDump(bytes, HEX_MAX)],
 ];
 
 /** Bytes of a hex dump, which is four times as long as its value. */
@@ -39,15 +41,19 @@ function withJson(bytes, convert) {
   }
 }
 
-function toHexDump(bytes) {
+/**
+ * @param {Uint8Array} bytes
+ * @param {number} bytesMax
+ */
+function toHexDump(bytes, bytesMax) {
   const lines = [];
-  for (let at = 0; at < Math.min(bytes.length, HEX_MAX); at += 16) {
+  for (let at = 0; at < Math.min(bytes.length, bytesMax); at += 16) {
     const row = bytes.subarray(at, at + 16);
     const numbers = Array.from(row, hex2).join(" ").padEnd(47).replace(/^(.{23}) /, "$1  ");
     const text = Array.from(row, (byte) => (byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : ".")).join("");
     lines.push(`${at.toString(16).padStart(8, "0")}  ${numbers}  ${text}`);
   }
-  if (bytes.length > HEX_MAX) lines.push(`… ${size(bytes.length - HEX_MAX)} more. Download the value to see them.`);
+  if (bytes.length > bytesMax) lines.push(`… ${size(bytes.length - bytesMax)} more. Download the value to see them.`);
   return lines.join("\n");
 }
 
@@ -55,36 +61,53 @@ function toHexDump(bytes) {
 const PREVIEW_MAX = 300;
 
 /**
- * Returns the text of a value in the best format, for comparisons. `prepare` of kubernetes.js loads names for it.
+ * Returns the whole text of a value in the best format.
  * @param {Uint8Array} bytes
+ * @param {import("./kubernetes.js").Description} description
  */
-export function displayText(bytes) {
-  for (const [, convert] of FORMATS) {
-    const text = convert(bytes);
+export function displayText(bytes, description) {
+  for (const [, convert] of FORMATS.filter(([name]) => name !== "Hex")) {
+    const text = convert(bytes, description);
     if (text !== null) return text;
   }
-  return "";
+  return toHexDump(bytes, Infinity);
 }
 
 /**
- * Returns the texts of two values for a comparison. If their formatted texts are equal, returns the stored ones, so that the
- * difference remains visible.
+ * Returns an element with the differences between two values.
+ * @param {Uint8Array} before
+ * @param {Uint8Array} after
+ * @param {import("./api.js").Options} [options]
  */
-export function comparison(before, after) {
-  const texts = [before, after].map(displayText);
-  return texts[0] === texts[1] && ![before, after].some(isSecret) ? [before, after].map((bytes, i) => toPlainText(bytes) ?? texts[i]) : texts;
+export async function valueDiff(before, after, options) {
+  const values = [before, after];
+  const descriptions = await describe(values, options);
+  const [old, changed] = values.map((bytes, i) => displayText(bytes, descriptions[i]));
+  if (old !== changed || equal(before, after)) return diffView(old, changed);
+  if (descriptions.some(({ form, object }) => form ?? object?.is_secret)) {
+    return el("p", { class: "empty" }, "The values differ only in their encoding or in managedFields, which are not shown.");
+  }
+  // The formatted texts hide the difference.
+  const [oldStored, changedStored] = values.map((bytes) => toPlainText(bytes) ?? toHexDump(bytes, Infinity));
+  return diffView(oldStored, changedStored);
 }
 
 /**
- * Returns a short text in one line.
- * @param {Uint8Array} bytes
+ * Returns a short text in one line for each value.
+ * @param {Uint8Array[]} values
+ * @param {import("./api.js").Options} [options]
  */
-export function preview(bytes) {
+export async function previews(values, options) {
+  return (await summaries(values, options)).map((summary, i) => summary ?? startOf(values[i]));
+}
+
+/** @param {Uint8Array} bytes */
+function startOf(bytes) {
   let end = Math.min(bytes.length, PREVIEW_MAX);
   // Does not separate the bytes of a character.
   while (end > 0 && (bytes[end] & 0xc0) === 0x80) end -= 1;
-  const text = toPlainText(bytes.subarray(0, end));
-  return summary(bytes) ?? text?.replace(/\s+/g, " ") ?? `binary, ${size(bytes.length)}`;
+  const text = toPlainText(bytes.subarray(0, end))?.replace(/\s+/g, " ");
+  return text === undefined ? `binary, ${size(bytes.length)}` : `${text}${end < bytes.length ? "…" : ""}`;
 }
 
 /**
@@ -136,19 +159,23 @@ const BLOCK = 8192;
 /** The formats that the user has chosen last. Each is for values of the same kind, which have the same formats. */
 const preferred = new Map();
 
-/** Returns an element that shows a value, with buttons for its formats. A secret is hidden until the user clicks. */
-export function valueView(bytes, fileName) {
+/**
+ * Returns an element that shows a value, with buttons for its formats. A secret is hidden until the user clicks.
+ * @param {Uint8Array} bytes
+ * @param {import("./kubernetes.js").Description} description
+ * @param {string} fileName
+ */
+export function valueView(bytes, description, fileName) {
   if (!bytes.length) return el("p", { class: "empty" }, "The value is empty.");
   const texts = new Map();
   const text = (format) => {
-    if (!texts.has(format)) texts.set(format, FORMATS.find(([name]) => name === format)[1](bytes));
+    if (!texts.has(format)) texts.set(format, FORMATS.find(([name]) => name === format)[1](bytes, description));
     return texts.get(format);
   };
-  const isObject = summary(bytes) !== null;
-  const isText = !isObject && toPlainText(bytes) !== null;
-  const hasSecrets = isSecret(bytes);
+  const hasSecrets = Boolean(description.object?.is_secret);
+  const isText = !hasSecrets && !description.form && toPlainText(bytes) !== null;
   // All other formats need text.
-  const isCandidate = { Hex: !hasSecrets, Kubernetes: isObject };
+  const isCandidate = { Hex: !hasSecrets, Kubernetes: true };
   const candidates = FORMATS.filter(([name]) => isCandidate[name] ?? isText);
   const names = candidates.map(([name]) => name).filter((name) => name === "Hex" || text(name) !== null);
   const kind = names.join();
@@ -159,11 +186,11 @@ export function valueView(bytes, fileName) {
     buttons.forEach((control, i) => control.setAttribute("aria-pressed", String(names[i] === format)));
     fill(content, numberedText(text(format), format));
   };
-  const reveal = hasSecrets && button("Show secret values", () => {
-    texts.set("Kubernetes", objectText(bytes, { showSecrets: true }));
+  const reveal = hasSecrets && button("Show secret values", () => describe([bytes], { showSecrets: true }).then(([{ object }]) => {
+    texts.set("Kubernetes", object.text);
     show("Kubernetes");
     reveal.remove();
-  });
+  }, (error) => notify(errorText(error))));
   show((!hasSecrets && preferred.get(kind)) || names[0]);
   return el("div", { class: "value-view" },
     el("div", { class: "bar" },

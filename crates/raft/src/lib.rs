@@ -56,6 +56,7 @@ pub mod tracker;
 pub use bytes::Bytes;
 pub use config::{Config, ConfigError, ReadOnlyOption};
 pub use memory_storage::MemoryStorage;
+pub use raft::election::TRANSFER_CONTEXT;
 pub use raw_node::RawNode;
 pub use ready::{Peer, ReadState, Ready, SnapshotStatus, SoftState, StateType};
 pub use status::{BasicStatus, Status};

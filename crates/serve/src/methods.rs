@@ -89,6 +89,7 @@ methods! {
     UsageActivity "quoratepb.Usage/Activity" Unary Serve Admin Ignored;
     UsageStorage "quoratepb.Usage/Storage" Unary Serve User Ignored;
     UsageLeaseClients "quoratepb.Usage/LeaseClients" Unary Serve Admin Ignored;
+    UsageLeases "quoratepb.Usage/Leases" Unary Reject CheckedLater Ignored;
     LimitsEffects "quoratepb.Limits/Effects" Unary Serve Admin Ignored;
     RulesList "quoratepb.Rules/List" Unary Serve User Ignored;
     RulesHold "quoratepb.Rules/Hold" Unary Reject Admin Ignored;

@@ -70,6 +70,7 @@ pub const ROUTES: &[(&str, &str)] = &[
     ("revisions/raise", "quoratepb.Revisions/Raise"),
     ("usage/activity", "quoratepb.Usage/Activity"),
     ("usage/lease-clients", "quoratepb.Usage/LeaseClients"),
+    ("usage/leases", "quoratepb.Usage/Leases"),
     ("usage/storage", "quoratepb.Usage/Storage"),
     ("watch", "etcdserverpb.Watch/Watch"),
 ];

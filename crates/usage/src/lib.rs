@@ -23,8 +23,10 @@ mod prefix_map;
 mod report;
 pub mod reserved;
 pub mod rule;
+pub mod storage;
 mod table;
 mod tables;
+pub mod top;
 mod usage;
 
 pub use clients::Client;

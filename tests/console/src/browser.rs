@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// A browser with one window. When this value is dropped, another test can use the browser.
 #[derive(Debug)]
@@ -154,6 +154,38 @@ impl Browser {
     /// Waits for a button, link, field or row with a text, and clicks on it.
     pub fn click(&self, text: &str) {
         self.click_element(&format!("visible({})", json!(text)));
+    }
+
+    /// Clicks twice at the place of a button. The second click is `pause` after the first, and hits what is there then.
+    pub fn click_twice(&self, text: &str, pause: Duration) {
+        let element = self.wait(&format!("visible({})", json!(text)));
+        let click = ["pointerDown", "pointerUp"].map(|kind| json!({"type": kind, "button": 0}));
+        let start = json!({"type": "pointerMove", "origin": element, "x": 0, "y": 0});
+        let pause = json!({"type": "pause", "duration": pause.as_millis()});
+        let actions = [&[start][..], &click, &[pause], &click].concat();
+        self.post(
+            "/actions",
+            &json!({"actions": [{"type": "pointer", "id": "mouse", "actions": actions}]}),
+        );
+    }
+
+    /// Chooses a file with a text in the open dialog.
+    pub fn choose_file(&self, text: &str) {
+        self.wait("document.querySelector('[type=file]')");
+        let _ = self.run(&format!(
+            "const [input, transfer] = [document.querySelector('[type=file]'), new DataTransfer()];
+             transfer.items.add(new File([{}], 'keys.jsonl'));
+             input.files = transfer.files;
+             input.dispatchEvent(new Event('change'));",
+            json!(text)
+        ));
+    }
+
+    /// Fills in the dialog of the login, with the password `pw`.
+    pub fn log_in(&self, user: &str) {
+        self.fill("User", user);
+        self.fill("Password", "pw");
+        self.key(Key::Enter);
     }
 
     /// Waits for an option of a menu, and selects it.

@@ -2,9 +2,11 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use process::{Cluster, Options, Server, TIMEOUT, free_address, subject};
+use process::{Cluster, Options, Program, Server, TIMEOUT, free_address, subject};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
 use std::sync::{Arc, OnceLock};
 
 /// A port that browsers do not connect to, because of a protocol that once used it (<https://fetch.spec.whatwg.org/#port-blocking>).
@@ -81,8 +83,15 @@ impl Console {
     /// Starts three members with further flags.
     #[must_use]
     pub fn start_cluster_with(flags: &[&str]) -> Console {
+        Console::start_cluster_beside(&subject(), flags)
+    }
+
+    /// Starts three members, of which the last one runs `program`.
+    #[must_use]
+    pub fn start_cluster_beside(program: &Program, flags: &[&str]) -> Console {
         let url = free_url();
         let mut members = Vec::from([0, 1, 2].map(prepare_member));
+        members[2].set_program(program);
         members[0].add_flag(&format!("--listen-console-urls={url}"));
         let all = peer_urls(&members);
         for member in &mut members {
@@ -145,6 +154,19 @@ impl Console {
         learner.restart();
         self.cluster.members.push(learner);
         url
+    }
+
+    /// Runs `quoratectl` at the first member, and returns what it has printed.
+    ///
+    /// # Panics
+    /// If the program cannot be started.
+    #[must_use]
+    pub fn quoratectl(&self, args: &[&str]) -> String {
+        let mut command = Command::new(subject().path);
+        command.arg0("quoratectl").arg("--command-timeout=20s").arg("--dial-timeout=20s");
+        command.arg(format!("--endpoints={}", self.cluster.members[0].client_address()));
+        let output = command.args(args).stdin(Stdio::null()).output().expect("the program exists");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     }
 
     /// Returns the member for other clients: not that of the console if there are several.

@@ -47,6 +47,8 @@ impl Driver {
                 // Start with an empty page instead of that of a new tab.
                 "prefs": {"session.restore_on_startup": 4, "session.startup_urls": ["about:blank"]},
             },
+            // The tests sign their own certificates.
+            "acceptInsecureCerts": true,
             "timeouts": {"script": TIMEOUT.as_millis(), "pageLoad": TIMEOUT.as_millis()},
         });
         let reply = driver.send("", &json!({"capabilities": {"alwaysMatch": capabilities}}));

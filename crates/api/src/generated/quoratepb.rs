@@ -180,6 +180,54 @@ pub struct LeaseClient {
     #[prost(string, tag = "3")]
     pub user: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeasesRequest {
+    /// Only the leases with this text in their hexadecimal ID or in the name of a key, in any letter case.
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
+    /// Maximum number of rows, at most 1,000; 0 means 100.
+    #[prost(int64, tag = "2")]
+    pub limit: i64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeasesResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    #[prost(message, repeated, tag = "2")]
+    pub rows: ::prost::alloc::vec::Vec<LeaseRow>,
+    /// The number of all leases, and of those with the text.
+    #[prost(int64, tag = "3")]
+    pub total: i64,
+    #[prost(int64, tag = "4")]
+    pub found: i64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeaseRow {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    /// The remaining and the granted time to live, in seconds.
+    #[prost(int64, tag = "2")]
+    pub ttl: i64,
+    #[prost(int64, tag = "3")]
+    pub granted_ttl: i64,
+    /// The number of all its keys.
+    #[prost(int64, tag = "4")]
+    pub key_count: i64,
+    /// At most five. Those with the text come first, and then those of locks.
+    #[prost(message, repeated, tag = "5")]
+    pub keys: ::prost::alloc::vec::Vec<LeasedKey>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeasedKey {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// 1 if the key holds a lock or leads an election, 2 if it is the next one, and so on. 0 for other keys.
+    #[prost(int64, tag = "2")]
+    pub place: i64,
+    /// For the key of a lock: its value if that has at most 100 bytes. Clients often write their name into it.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub value: ::prost::bytes::Bytes,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EffectsRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -440,6 +488,26 @@ pub mod usage_client {
                 .insert(GrpcMethod::new("quoratepb.Usage", "LeaseClients"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns leases with their first keys. Those of locks and elections come first, in the order of each queue. The user must
+        /// be able to read all keys that have a lease.
+        pub async fn leases(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LeasesRequest>,
+        ) -> std::result::Result<tonic::Response<super::LeasesResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/quoratepb.Usage/Leases");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoratepb.Usage", "Leases"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -478,6 +546,12 @@ pub mod usage_server {
             tonic::Response<super::LeaseClientsResponse>,
             tonic::Status,
         >;
+        /// Returns leases with their first keys. Those of locks and elections come first, in the order of each queue. The user must
+        /// be able to read all keys that have a lease.
+        async fn leases(
+            &self,
+            request: tonic::Request<super::LeasesRequest>,
+        ) -> std::result::Result<tonic::Response<super::LeasesResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct UsageServer<T> {
@@ -671,6 +745,49 @@ pub mod usage_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = LeaseClientsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoratepb.Usage/Leases" => {
+                    #[allow(non_camel_case_types)]
+                    struct LeasesSvc<T: Usage>(pub Arc<T>);
+                    impl<T: Usage> tonic::server::UnaryService<super::LeasesRequest>
+                    for LeasesSvc<T> {
+                        type Response = super::LeasesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LeasesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Usage>::leases(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LeasesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -1479,7 +1596,7 @@ pub struct FactsResponse {
     pub syncs: f64,
     #[prost(double, tag = "7")]
     pub sync_seconds: f64,
-    /// New leaders in the last 15 minutes.
+    /// New leaders in the last 15 minutes, without those to which a leader has transferred its role.
     #[prost(double, tag = "8")]
     pub elections: f64,
     /// 0 without a limit.
@@ -1768,6 +1885,9 @@ pub struct Sample {
     /// Allocated memory that is resident.
     #[prost(double, tag = "14")]
     pub memory_bytes: f64,
+    /// The elections that a leader has requested, to transfer its role.
+    #[prost(double, tag = "15")]
+    pub transfers: f64,
 }
 /// Generated client implementations.
 #[cfg(feature = "tonic")]
@@ -2450,6 +2570,9 @@ pub struct TimesResponse {
     /// The revision that was current at the requested time; 0 if it is unknown.
     #[prost(int64, tag = "3")]
     pub revision: i64,
+    /// The present revision of users and roles. `AuthStatus` has it too, but adds an entry to the log.
+    #[prost(uint64, tag = "4")]
+    pub auth_revision: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRequest {

@@ -6,7 +6,7 @@ use super::times::{requested_time, revision_at};
 use super::utf8_name;
 use crate::command::Call;
 use crate::exit::Exit;
-use crate::values::{Decoder, is_object, is_terminal};
+use crate::values::{Decoder, change, decoder_of_flags, is_object, is_terminal};
 use api::mvccpb::KeyValue;
 use api::quoratepb::HistoryRequest;
 use bytes::Bytes;
@@ -41,7 +41,7 @@ pub(crate) async fn diff(call: &mut Call) -> Result<(), Exit> {
     let mut sides = [(&client, first), (&other, second)]
         .map(|(client, revision)| (Pages::new(client, prefix.as_bytes(), revision), Vec::new()));
     let mut is_equal = true;
-    let mut decoder = Decoder::of_flags(call, is_terminal(call));
+    let mut decoder = decoder_of_flags(call, is_terminal(call));
     // A search for the next change can cost as much as a page, so each useless one doubles the equal pages before the next.
     let (mut equal_pages, mut pages_before_search) = (0, 1);
     loop {
@@ -128,7 +128,7 @@ fn differences(one: &[KeyValue], two: &[KeyValue], mut decoder: Option<&mut Deco
         if let Some(decoder) = &mut decoder
             && let Some(object) = first.into_iter().chain(second).find(|kv| is_object(&kv.value))
         {
-            lines += &decoder.change(&object.key, old, new);
+            lines += &change(decoder, &object.key, old, new);
         } else {
             lines.extend(first.map(|kv| line('-', kv)));
             lines.extend(second.map(|kv| line('+', kv)));

@@ -6,6 +6,7 @@
 mod calls;
 mod changes;
 mod members;
+mod own_calls;
 
 use super::no_arguments;
 use crate::{Call, Exit};

@@ -4,9 +4,7 @@
 //! format is a guess stays in memory until all of it is checked.
 
 mod checked;
-mod format;
 mod reconcile;
-mod values;
 
 use super::key_note::KeyNote;
 use super::no_arguments;
@@ -18,11 +16,10 @@ use crate::progress::Progress;
 use api::etcdserverpb::LeaseGrantRequest;
 use client::internal::steps::entry_key;
 use client::{Client, Error, EtcdError, Put};
-use format::{Entry, Pair, Parser};
 use std::collections::HashMap;
 use std::io::BufRead;
 use tokio::sync::mpsc;
-use values::Values;
+use values::import::{Entry, Pair, Parser, Values};
 
 pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "import accepts no arguments: it reads standard input")?;
@@ -31,7 +28,11 @@ pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
         return Err(Exit::bad_flag_value("--lease-ttl must not be negative"));
     }
     let options = reconcile::Options::of_flags(call)?;
-    let parser = Parser::of_flags(call)?;
+    let parser = match call.optional_text("format")? {
+        None => Parser::default(),
+        Some(name) => Parser::for_format(name)
+            .ok_or_else(|| Exit::bad_flag_value("--format must be export, etcdctl or consul"))?,
+    };
     let client = call.connect().await?;
     // Remove a byte-order mark, and convert UTF-16 to UTF-8.
     call.io.decode_input()?;

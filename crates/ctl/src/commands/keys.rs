@@ -4,7 +4,7 @@ use super::times::{requested_time, revision_at};
 use crate::command::{Call, Word};
 use crate::exit::Exit;
 use crate::output::Format;
-use crate::values::Decoder;
+use crate::values::{decoder_of_flags, document};
 use api::etcdserverpb as pb;
 use client::pb::range_request::{SortOrder, SortTarget};
 use client::{Delete, Get, Kv as _, Put};
@@ -41,7 +41,7 @@ pub(crate) async fn get(call: &mut Call) -> Result<(), Exit> {
         }
         call.values_only = true;
     }
-    if let Some(mut decoder) = Decoder::of_flags(call, false) {
+    if let Some(mut decoder) = decoder_of_flags(call, false) {
         if !call.is_format(Format::Simple) || call.switch("keys-only") || call.switch("hex") {
             return Err(Exit::bad_args(
                 "--decode prints YAML: omit --write-out, --hex and --keys-only",
@@ -50,7 +50,7 @@ pub(crate) async fn get(call: &mut Call) -> Result<(), Exit> {
         return response
             .kvs
             .iter()
-            .try_for_each(|kv| call.io.print(decoder.document(&kv.key, &kv.value)));
+            .try_for_each(|kv| call.io.print(document(&mut decoder, &kv.key, &kv.value)));
     }
     if !call.is_format(Format::Simple) {
         return call.show(&response);

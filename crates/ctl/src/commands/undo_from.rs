@@ -6,7 +6,7 @@ use super::pages::Pages;
 use super::restored_objects::RestoredObjects;
 use super::spool::{Position, Spool};
 use crate::old_state::OldState;
-use crate::values::Decoder;
+use crate::values::{self, Decoder};
 use crate::{Call, Exit, Io};
 use api::mvccpb::KeyValue;
 use api::quoratepb::{RestoreRequest, RestoredKey, UndoRequest, UndoResponse};
@@ -202,7 +202,7 @@ impl Undo<'_> {
         for (old, present) in old_keys.zip(self.present_values.drain(..)) {
             if let Some(change) = response.changes.iter().find(|change| change.key == old.key) {
                 let restored = (!change.deleted).then_some(&old.value[..]);
-                self.io.print(decoder.change(&old.key, present.as_deref(), restored))?;
+                self.io.print(values::change(decoder, &old.key, present.as_deref(), restored))?;
             }
         }
         Ok(())

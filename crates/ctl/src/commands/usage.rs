@@ -4,14 +4,10 @@ use super::top::statistics_error_text;
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::output::StorageList;
-use api::quoratepb::{Storage, StorageRequest, StorageResponse};
+use api::quoratepb::{StorageRequest, StorageResponse};
 use bytes::Bytes;
 use client::{Client, Code, Error};
-use std::cmp::Reverse;
-
-/// Maximum number of levels (parts between slashes) by which `usage` descends into a prefix that all keys share. Each
-/// level needs a request, and a key can have a million slashes.
-const SKIPPED_LEVELS_MAX: usize = 32;
+use usage::storage::measure;
 
 /// Runs `usage`. `call` contains the parsed command line.
 pub(crate) async fn usage(call: &mut Call) -> Result<(), Exit> {
@@ -25,64 +21,26 @@ pub(crate) async fn usage(call: &mut Call) -> Result<(), Exit> {
         return Err(Exit::bad_flag_value("--limit must be at least 1, and --depth at least 0"));
     }
     let client = call.connect().await?;
-    let response = measure(&client, StorageRequest { prefix, limit, depth }).await;
+    let response = measure(StorageRequest { prefix, limit, depth }, |request| {
+        request_storage(&client, request)
+    })
+    .await;
     let response = response.map_err(|error| Exit::error(statistics_error_text(&error)))?;
     call.show(&StorageList(response))
-}
-
-/// Returns the rows to show. A `depth` of 0, the default, selects the level automatically: while there is only one
-/// folder, such as `/registry/`, its row is replaced by the rows of its content.
-async fn measure(client: &Client, mut request: StorageRequest) -> Result<StorageResponse, Error> {
-    let mut response = request_storage(client, &request).await?;
-    // The single keys beside the replaced folders, such as `compact_rev_key` of Kubernetes.
-    let mut outer_keys = Vec::new();
-    let outer_prefix = request.prefix.clone();
-    for _ in 0..SKIPPED_LEVELS_MAX {
-        // A key can end with a slash, and so be equal to the requested prefix. Its row then repeats that prefix, and
-        // another request would have the same response.
-        let should_descend = |folder: &Bytes| request.depth == 0 && *folder != request.prefix;
-        let Some(folder) = only_folder(&response).filter(should_descend) else { break };
-        outer_keys.extend(response.rows.drain(..).filter(|row| row.prefix != folder));
-        request.prefix = folder;
-        response = request_storage(client, &request).await?;
-    }
-    for key in outer_keys {
-        let total = response.total.get_or_insert_default();
-        total.prefix = outer_prefix.clone();
-        total.keys += key.keys;
-        total.bytes += key.bytes;
-        total.old_revisions += key.old_revisions;
-        total.old_bytes += key.old_bytes;
-        response.rows.push(key);
-    }
-    response.rows.sort_by_key(|row| Reverse(row.bytes + row.old_bytes));
-    response.rows.truncate(usize::try_from(request.limit).unwrap_or(usize::MAX));
-    Ok(response)
-}
-
-/// Returns the prefix of the largest row, if it is the only folder, and the rows count all keys. Ignores the reserved keys.
-fn only_folder(response: &StorageResponse) -> Option<Bytes> {
-    let mut others = response.rows.iter().filter(|row| row.prefix != usage::reserved::KEYS_START);
-    let (largest, total) = (others.next()?, response.total.as_ref()?);
-    let records = |row: &Storage| row.keys + row.old_revisions;
-    let is_folder = |row: &Storage| row.prefix.ends_with(b"/");
-    let covers_all_keys = response.rows.iter().map(records).sum::<i64>() == records(total);
-    (covers_all_keys && is_folder(largest) && !others.any(is_folder))
-        .then(|| largest.prefix.clone())
 }
 
 /// Sends the request. If the member does not implement it, tries each endpoint in turn: in a mixed cluster, the members
 /// that run etcd lack this method. Any other error ends the search.
 async fn request_storage(
     client: &Client,
-    request: &StorageRequest,
+    request: StorageRequest,
 ) -> Result<StorageResponse, Error> {
-    let mut response = client.admin().storage(request).await;
+    let mut response = client.admin().storage(&request).await;
     for endpoint in client.endpoints() {
         if !matches!(response, Err(Error::Other { code: Code::Unimplemented, .. })) {
             break;
         }
-        response = client.at(endpoint)?.admin().storage(request).await;
+        response = client.at(endpoint)?.admin().storage(&request).await;
     }
     response
 }

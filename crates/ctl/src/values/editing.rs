@@ -1,9 +1,9 @@
 //! Converts between a value and the file in an editor. What the user has not changed keeps its bytes.
 
-use super::stored_form::binary_form;
 use super::{DIFF_TIMEOUT, is_object};
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
+use values::binary_form;
 
 pub(crate) struct Draft<'a> {
     value: &'a [u8],

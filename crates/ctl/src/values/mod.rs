@@ -1,14 +1,11 @@
-//! Decides how all commands decode, show, hide and edit a value, by the rules of the console. `get`, `export` and pipes have the
-//! stored bytes, unless the user requests otherwise.
+//! Decides how all commands show and edit a value. `get`, `export` and pipes have the stored bytes, unless the user requests
+//! otherwise.
 
 pub(crate) mod editing;
-mod kubernetes;
-mod stored_form;
 #[cfg(test)]
 mod tests;
-mod yaml;
 
-pub(crate) use kubernetes::{Decoder, encryption_key, is_bound_to_its_key};
+pub(crate) use values::{Decoder, encryption_key, is_bound_to_its_key, is_terminating};
 
 use crate::Call;
 use crate::key_text::key_text;
@@ -16,24 +13,13 @@ use crate::screen::Size;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use similar::TextDiff;
 use std::time::Duration;
+use values::{binary_form, is_unprintable, to_yaml};
 
 /// After this time, a comparison returns a difference that is longer than necessary.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn is_terminal(call: &Call) -> bool {
     Size::of_terminal().is_some() && !call.variable("TERM").is_empty()
-}
-
-/// Returns true for an object of Kubernetes that is marked for deletion.
-pub(crate) fn is_terminating(value: &[u8]) -> bool {
-    kubernetes::parse(value)
-        .is_some_and(|object| !object["metadata"]["deletionTimestamp"].is_null())
-}
-
-/// Returns true for a character that can change a terminal's output, or that YAML permits only as an escape.
-fn is_unprintable(letter: char) -> bool {
-    letter.is_control()
-        || matches!(letter, '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
 /// Returns the lines of a value, for a place below its heading.
@@ -60,38 +46,41 @@ pub(crate) fn difference(mut decoder: Option<&mut Decoder>, old: &[u8], new: &[u
 }
 
 pub(crate) fn is_object(value: &[u8]) -> bool {
-    kubernetes::parse(value).is_some()
+    values::parse(value).is_some()
 }
 
-impl Decoder {
-    /// Reads `--decode` and `--show-secrets`.
-    pub(crate) fn of_flags(call: &Call, by_default: bool) -> Option<Self> {
-        let shows_secrets = call.switch("show-secrets");
-        let decodes =
-            if call.is_set("decode") { call.switch("decode") } else { by_default || shows_secrets };
-        decodes.then(|| Self::new(shows_secrets))
-    }
+/// Reads `--decode` and `--show-secrets`.
+pub(crate) fn decoder_of_flags(call: &Call, by_default: bool) -> Option<Decoder> {
+    let shows_secrets = call.switch("show-secrets");
+    let decodes =
+        if call.is_set("decode") { call.switch("decode") } else { by_default || shows_secrets };
+    decodes.then(|| Decoder::new(shows_secrets))
+}
 
-    /// Returns any value as a document of YAML.
-    pub(crate) fn document(&mut self, key: &[u8], value: &[u8]) -> String {
-        let object = self.decode(value);
-        let form = stored_form::binary_form(value).filter(|_| object.is_none());
-        let note = form.map(|form| format!(" ({form} by the API server)")).unwrap_or_default();
-        let content = object.unwrap_or_else(|| match std::str::from_utf8(value) {
-            Ok(text) => yaml::to_yaml(&text.into(), "  ") + "\n",
-            Err(_) => format!("!!binary {}\n", BASE64_STANDARD.encode(value)),
-        });
-        format!("---\n# {}{note}\n{content}", key_text(key))
-    }
+/// Returns any value as a document of YAML.
+pub(crate) fn document(decoder: &mut Decoder, key: &[u8], value: &[u8]) -> String {
+    let object = decoder.decode(value);
+    let form = binary_form(value).filter(|_| object.is_none());
+    let note = form.map(|form| format!(" ({form} by the API server)")).unwrap_or_default();
+    let content = object.unwrap_or_else(|| match std::str::from_utf8(value) {
+        Ok(text) => to_yaml(&text.into(), "  ") + "\n",
+        Err(_) => format!("!!binary {}\n", BASE64_STANDARD.encode(value)),
+    });
+    format!("---\n# {}{note}\n{content}", key_text(key))
+}
 
-    /// Describes the change of a key. `None` means that it does not exist.
-    pub(crate) fn change(&mut self, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) -> String {
-        let action = match (old, new) {
-            (None, _) => "CREATE",
-            (_, None) => "DELETE",
-            _ => "CHANGE",
-        };
-        let lines = difference(Some(self), old.unwrap_or_default(), new.unwrap_or_default());
-        format!("{action:<7} {}\n{}", key_text(key), indented(&lines))
-    }
+/// Describes the change of a key. `None` means that it does not exist.
+pub(crate) fn change(
+    decoder: &mut Decoder,
+    key: &[u8],
+    old: Option<&[u8]>,
+    new: Option<&[u8]>,
+) -> String {
+    let action = match (old, new) {
+        (None, _) => "CREATE",
+        (_, None) => "DELETE",
+        _ => "CHANGE",
+    };
+    let lines = difference(Some(decoder), old.unwrap_or_default(), new.unwrap_or_default());
+    format!("{action:<7} {}\n{}", key_text(key), indented(&lines))
 }

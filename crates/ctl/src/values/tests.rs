@@ -1,7 +1,7 @@
 //! The commands show and change values alike.
 
 use super::editing::Draft;
-use super::{Decoder, is_terminating};
+use super::{Decoder, document, is_terminating};
 use crate::testing::TestServer;
 use saphyr::{LoadableYamlNode as _, Yaml};
 use serde_json::json;
@@ -113,7 +113,7 @@ fn no_binary_form_of_kubernetes_can_be_edited() {
         (b"\0k8s\x01", "compressed"),
     ] {
         assert!(Draft::new(value, false).is_err_and(|error| error.contains(form)), "{form}");
-        let document = Decoder::new(false).document(b"a", value);
+        let document = document(&mut Decoder::new(false), b"a", value);
         assert!(document.contains(&format!("# a ({form} by the API server)\n")), "{document}");
     }
 }
@@ -131,7 +131,7 @@ fn a_compressed_object_is_decoded() {
     let (value, mut decoder) = (compress(plain), Decoder::new(false));
     assert!(is_terminating(&value));
     for stored in [&value[..], &[b"\0k8s\0....", &plain[..]].concat()] {
-        assert_eq!(decoder.document(b"a", stored), decoder.document(b"a", plain));
+        assert_eq!(document(&mut decoder, b"a", stored), document(&mut decoder, b"a", plain));
     }
     assert_eq!(decoder.decode(&compress(&[&plain[..], &vec![b' '; 4 << 20]].concat())), None);
     let mut rng = testkit::Rng::new(1);

@@ -134,7 +134,9 @@ pub(super) fn links(checks: &mut Checks<'_>) {
 }
 
 pub(super) fn elections(checks: &mut Checks<'_>) {
-    let all = Vec::from_iter(checks.cluster.facts().map(|(_, _, facts)| facts));
+    // A learner cannot distinguish a transfer of the leadership from an election.
+    let voters = checks.cluster.facts().filter(|(member, ..)| !member.info.is_learner);
+    let all = Vec::from_iter(voters.map(|(_, _, facts)| facts));
     let is_estimated = all.iter().all(|facts| facts.release.is_empty());
     let witnesses = all.iter().filter(|facts| is_estimated || !facts.release.is_empty());
     let elections = witnesses.map(|facts| facts.elections).fold(0.0, f64::max);

@@ -24,7 +24,7 @@ pub(super) enum Campaign {
 
 /// Context of vote requests in a leadership transfer, which voters accept although they have a leader. The value is
 /// defined by etcd-io/raft.
-pub(super) const TRANSFER_CONTEXT: &[u8] = b"CampaignTransfer";
+pub const TRANSFER_CONTEXT: &[u8] = b"CampaignTransfer";
 
 impl<S: Storage> Raft<S> {
     /// Advances the timer of a node that is not the leader by one tick, and starts an election if it expires.

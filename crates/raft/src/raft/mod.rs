@@ -15,7 +15,7 @@
 //! decreases; a vote never changes within a term; a leader only appends to its log.
 
 mod candidate;
-mod election;
+pub(crate) mod election;
 mod follower;
 mod leader;
 mod membership;

@@ -110,13 +110,6 @@ impl Remote {
                 check_responder(self.id, response.header.as_ref())?;
                 Reply::new(response)
             }
-            Method::UsageActivity => {
-                let path = "/quoratepb.Usage/Activity";
-                let response =
-                    forward::<ActivityRequest, ActivityResponse>(&client, path, requests).await?;
-                check_responder(self.id, response.header.as_ref())?;
-                Reply::new(response)
-            }
             Method::LimitsEffects => {
                 let path = "/quoratepb.Limits/Effects";
                 let response =
@@ -152,6 +145,19 @@ impl Remote {
             }
         };
         Ok(CallReplies::One(reply))
+    }
+
+    /// Returns the activity of the member at its client URLs.
+    pub(super) async fn activity(
+        &self,
+        urls: Vec<String>,
+        caller: &Caller,
+        request: ActivityRequest,
+    ) -> Result<ActivityResponse, Status> {
+        let token = caller.credentials.token.as_deref().unwrap_or(INVALID_TOKEN);
+        let client = self.connect(urls, token).map_err(status)?;
+        let response = client.admin().activity(&request).await.map_err(status)?;
+        check_responder(self.id, response.header.as_ref()).map(|()| response)
     }
 
     /// Returns the response of `direct`, or that of the relayed call if it succeeds sooner or alone.

@@ -105,6 +105,7 @@ pub(crate) fn handler(method: Method) -> Handler {
         Method::PastTimes => unary!(explore::times),
         Method::UsageActivity => unary!(usage::activity),
         Method::UsageLeaseClients => unary!(usage::lease_clients),
+        Method::UsageLeases => unary!(usage::leases),
         Method::LimitsEffects => unary!(usage::effects),
         Method::UsageStorage => unary!(usage::storage),
     }

@@ -29,7 +29,7 @@ limits::limit! {
     /// store starts with a copy of all leases, and a segment cannot exceed 4 GiB.
     const LEASES_MAX: usize = 50_000_000, random_min 1_000_000;
     /// Maximum number of leases whose keys are copied at once for a check of permissions. Writes wait during the copy.
-    const CHECKED_LEASES_MAX: usize = 1024, random_min 1;
+    pub(crate) const CHECKED_LEASES_MAX: usize = 1024, random_min 1;
 }
 
 /// Renews leases to their full time to live, and passes the responses to `respond` in the same order. Stops at the first
@@ -142,7 +142,7 @@ pub(crate) async fn check_keys(
     // one. So an outdated token is accepted from an administrator, or if the leases have no keys.
     for ids in Vec::from_iter(leases).chunks(CHECKED_LEASES_MAX.get()) {
         let (keys, auth) = (server.keys_of_leases(ids).await.map_err(status)?, server.auth());
-        keys.iter().try_for_each(|key| check(&auth, identity.info(), key, &Bytes::new()))?;
+        keys.iter().try_for_each(|(_, key)| check(&auth, identity.info(), key, &Bytes::new()))?;
     }
     if server.auth().revision() == revision_before {
         Ok(identity)

@@ -1,6 +1,10 @@
 //! The service Usage: which clients, prefixes and users cause the load of this member, and which keys need the space in
 //! its store. With authentication, only root may call it. Other users may only measure the keys that they can read.
 
+mod leases;
+
+pub(crate) use leases::leases;
+
 use crate::blocking::block_in_place;
 use crate::call::gate::Call;
 use crate::call::resources::Resources;

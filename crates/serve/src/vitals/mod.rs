@@ -102,7 +102,8 @@ pub(crate) struct Vitals {
     started: (Instant, i64),
     series: Mutex<Series>,
     /// The term of the first leader of this process.
-    first_term: OnceLock<u64>,
+    /// The term of the first reading with a leader, and the transfers of the leadership until then.
+    first_term: OnceLock<(u64, u64)>,
     /// The number of requests for snapshots, and the time at which it has last changed.
     snapshots: Mutex<(u64, i64)>,
 }
@@ -172,6 +173,7 @@ impl Vitals {
         if calls[Method::Snapshot.index()] > snapshots.0 {
             *snapshots = (calls[Method::Snapshot.index()], time);
         }
+        let (elections, transfers) = self.elections_and_transfers(status.term);
         Sample {
             time,
             seconds: self.started.0.elapsed().as_secs_f64(),
@@ -180,7 +182,8 @@ impl Vitals {
             write_seconds: writes.sum,
             syncs: syncs.count as f64,
             sync_seconds: syncs.sum,
-            elections: self.elections(status.term) as f64,
+            elections: elections as f64,
+            transfers: transfers as f64,
             repairs: self.server.repairs().status().repaired.values().sum::<u64>() as f64,
             size_bytes: status.size_bytes as f64,
             apply_lag: status.committed.saturating_sub(status.applied) as f64,
@@ -189,12 +192,14 @@ impl Vitals {
         }
     }
 
-    /// Returns the number of new leaders after the first one. The metric also counts each return to the same leader.
-    fn elections(&self, term: u64) -> u64 {
-        let Some(changes) = self.server.metrics().leader_changes.get().checked_sub(1) else {
-            return 0;
-        };
-        changes.min(term.saturating_sub(*self.first_term.get_or_init(|| term)))
+    /// Returns the number of new leaders after the first one, and how many of them a leader has requested. The metric
+    /// also counts each return to the same leader.
+    fn elections_and_transfers(&self, term: u64) -> (u64, u64) {
+        let metrics = self.server.metrics();
+        let Some(changes) = metrics.leader_changes.get().checked_sub(1) else { return (0, 0) };
+        let transfers = metrics.leader_transfers.get();
+        let (first_term, earlier_transfers) = *self.first_term.get_or_init(|| (term, transfers));
+        (changes.min(term.saturating_sub(first_term)), transfers.saturating_sub(earlier_transfers))
     }
 
     /// Returns the times of all requests that were added to the log.
@@ -283,7 +288,11 @@ impl Vitals {
                 .collect(),
             syncs,
             sync_seconds,
-            elections: series.recent(end, 15).map(|sample| sample.elections).sum(),
+            elections: series
+                .recent(end, 15)
+                .map(|sample| sample.elections - sample.transfers)
+                .sum::<f64>()
+                .max(0.0),
             quota_bytes: config.store.quota_bytes.unwrap_or(0) as f64,
             free_disk_bytes: free_bytes.map_or(-1.0, |bytes| bytes as f64),
             growth_bytes_per_second,

@@ -24,6 +24,7 @@ pub(super) fn between(start: &Sample, end: Sample) -> Sample {
         syncs: end.syncs - start.syncs,
         sync_seconds: end.sync_seconds - start.sync_seconds,
         elections: end.elections - start.elections,
+        transfers: end.transfers - start.transfers,
         repairs: end.repairs - start.repairs,
         ..end
     }

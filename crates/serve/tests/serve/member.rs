@@ -216,7 +216,9 @@ async fn the_console_sends_calls_to_the_client_urls_of_other_members() {
     for (id, path, body, expected) in [
         (new, "maintenance/status", "{}", "has not published its client URLs yet"),
         (other, "maintenance/status", "{}", &*own_id),
-        (other, "usage/activity", "{}", &*own_id),
+        (other, "usage/lease-clients", "{}", &*own_id),
+        // The first member does not count twice.
+        (other, "console/activity", r#"{"group":"USER"}"#, &format!("\"{other:x}\"")),
         (other, transfer, r#"{"targetID":"1"}"#, "etcdserver: bad leader transferee"),
         (other, "kv/range", r#"{"key":"YQ=="}"#, "only to its own member"),
     ] {

@@ -35,6 +35,8 @@ pub struct Metrics {
     alarms: Mutex<BTreeSet<(u64, i32)>>,
     /// Number of times that this member found a new leader.
     pub leader_changes: Counter,
+    /// Number of elections that a leader has requested, to transfer its role. Learners do not notice them.
+    pub leader_transfers: Counter,
     /// Heartbeats that were sent too late.
     pub late_heartbeats: Counter,
     /// Requests that did not enter the log, or timed out.
@@ -240,6 +242,7 @@ impl Default for Metrics {
         Self {
             alarms: Mutex::default(),
             leader_changes: Counter::default(),
+            leader_transfers: Counter::default(),
             late_heartbeats: Counter::default(),
             proposals_failed: Counter::default(),
             promotions: Counter::default(),

@@ -116,6 +116,8 @@ pub(crate) struct Outbox {
     pub gave_way: Option<String>,
     /// After a tick: the voter to which this member would transfer its leadership.
     pub successor: Option<u64>,
+    /// After a tick: the transfers of the leadership that this member has noticed since the previous one.
+    pub transfers: u64,
     /// Number of requests for the read index that were repeated.
     pub read_index_retries: u64,
 }

@@ -26,6 +26,7 @@ impl Server {
         let notes = self.shared.times.notes();
         Ok(TimesResponse {
             header: Some(self.headers().at(self.revision())),
+            auth_revision: self.auth().revision(),
             times: request
                 .revisions
                 .iter()

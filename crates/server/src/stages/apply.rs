@@ -535,8 +535,15 @@ impl<O: EventHandler> ApplyStage<O> {
                     reply.send(attached.map(|attached| attached.take(count).cloned().collect()));
             }
             ApplyRequest::LeaseKeys { ids, reply } => {
-                let attached = ids.into_iter().filter_map(|id| self.machine.lessor().keys(id));
-                let _ = reply.send(attached.flatten().cloned().collect());
+                let keys = |id| {
+                    self.machine
+                        .lessor()
+                        .keys(id)
+                        .into_iter()
+                        .flatten()
+                        .map(move |key| (id, key.clone()))
+                };
+                let _ = reply.send(ids.into_iter().flat_map(keys).collect());
             }
             ApplyRequest::LeasesExist { ids, reply } => {
                 let lessor = self.machine.lessor();

@@ -129,6 +129,9 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
             self.shared.metrics.stages.proposed(last_id, now);
         }
         published.set_service(state);
+        if out.transfers > 0 {
+            self.shared.metrics.leader_transfers.add(std::mem::take(&mut out.transfers));
+        }
         if let Some(successor) = out.successor.take() {
             published.successor.store(successor, Ordering::Relaxed);
         }

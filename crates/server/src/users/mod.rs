@@ -139,20 +139,12 @@ impl Server {
         !self.is_auth_enabled() || (is_same_user && auth.check_read(user, key, range_end).is_ok())
     }
 
-    /// Returns the keys that are attached to a lease on this member. Empty if the lease does not exist. A request that
-    /// uses a lease can require permissions for all these keys, so permission checks call this function.
+    /// Returns the keys that are attached to these leases on this member, each with its lease, and sorted by lease. A
+    /// request that uses a lease can require permissions for all its keys, so permission checks call this function.
     ///
     /// # Errors
     /// [`api::Error::Stopped`], or `TooManyRequests` if the queue of the apply stage is full.
-    pub async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Error> {
-        self.keys_of_leases(&[id]).await
-    }
-
-    /// Like [`Server::lease_keys`] for several leases, with a single wait for the apply stage.
-    ///
-    /// # Errors
-    /// The same.
-    pub async fn keys_of_leases(&self, ids: &[i64]) -> Result<Vec<Bytes>, Error> {
+    pub async fn keys_of_leases(&self, ids: &[i64]) -> Result<Vec<(i64, Bytes)>, Error> {
         let (mut ids, (reply, keys)) = (ids.to_vec(), oneshot::channel());
         ids.sort_unstable();
         ids.dedup();

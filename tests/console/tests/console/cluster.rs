@@ -115,10 +115,7 @@ fn the_console_of_a_learner_names_it() {
         browser.open(&format!("{url}/#{view}"));
         browser.see("This member is a learner");
     }
-    // A new session reads the states of the members at once. The badge then loses this text.
-    browser.wait("document.getElementById('health').textContent = 'earlier'");
-    browser.wait("dispatchEvent(new Event('session'))");
-    browser.wait("document.getElementById('health').textContent === ''");
+    assert_eq!(browser.run("return document.getElementById('health').textContent"), "");
 }
 
 #[test]
@@ -167,4 +164,18 @@ fn a_snapshot_is_downloaded() {
     for part in ["from before the failure", "from after the failure", "/writer/counter"] {
         assert!(text.contains(part), "{part}");
     }
+}
+
+#[test]
+fn an_open_console_adds_no_entries_to_the_log() {
+    let (console, browser) = (Console::start(), Browser::start());
+    console.enable_auth();
+    browser.open(&format!("{}/#cluster", console.url));
+    browser.log_in("root");
+    browser.see("up to date");
+    let index = || console.call(0, "maintenance/status", &json!({}))["raftIndex"].clone();
+    let before = index();
+    let _ = browser.run("performance.clearResourceTimings()");
+    browser.wait("performance.getEntriesByType('resource').filter(({ name }) => name.endsWith('past/times')).length > 1");
+    assert_eq!(index(), before);
 }

@@ -68,16 +68,6 @@ fn folders_can_have_another_separator() {
     see_all(&browser, ".key-name a", "");
 }
 
-fn choose_file(browser: &Browser, text: &str) {
-    let _ = browser.run(&format!(
-        "const [input, transfer] = [document.querySelector('[type=file]'), new DataTransfer()];
-         transfer.items.add(new File([{}], 'keys.jsonl'));
-         input.files = transfer.files;
-         input.dispatchEvent(new Event('change'));",
-        json!(text)
-    ));
-}
-
 #[test]
 fn an_import_restores_an_export_except_for_locks_and_busy_keys() {
     let (mut console, browser) = Story::start();
@@ -99,12 +89,12 @@ fn an_import_restores_an_export_except_for_locks_and_busy_keys() {
     console.put("/app/text", "new");
 
     browser.click("Import");
-    choose_file(&browser, &format!(r#"{export}{{"key":"/app/text"}}"#));
-    browser.see("Line 7 is not a line of an export");
-    choose_file(&browser, &format!("\u{feff}{}", export.replace('\n', "\r\n")));
+    browser.choose_file(&format!(r#"{export}{{"key":"/app/text"}}"#));
+    browser.see("line 7: the object needs one string field");
+    browser.choose_file(&format!("\u{feff}{}", export.replace('\n', "\r\n")));
     browser.see("The import creates 1, and overwrites 2");
     browser.see("because they can be locks");
-    browser.see("because their leases have ended");
+    browser.see("because their leases do not exist here");
     console.put("/app/busy", "newer");
     browser.click("Import 3 keys");
     browser.see("because another client has just changed them");
@@ -123,16 +113,16 @@ fn an_import_reads_the_output_of_etcdctl_and_erases_no_value() {
     browser.open(&format!("{}/#keys?prefix=/app/", console.url));
     browser.click("Import");
     let output = |kvs| format!("{:#}", json!({"header": {}, "kvs": kvs}));
-    choose_file(&browser, &output(json!([{"key": base64("/app/a"), "mod_revision": 2}])));
+    browser.choose_file(&output(json!([{"key": base64("/app/a"), "mod_revision": 2}])));
     browser.see("without --keys-only");
     let kvs = json!([{"key": base64("/app/b"), "value": base64("new"), "mod_revision": 2, "lease": lease}]);
     let list = r#"[{"key": "/app/a", "value": "}\"["}]"#;
-    choose_file(&browser, &(output(kvs.clone()) + list));
+    browser.choose_file(&(output(kvs.clone()) + list));
     browser.see("other fields than the earlier ones");
-    choose_file(&browser, r#"[{"key": "/app/a", "value": "MQ=="}]"#);
-    browser.see("cannot be imported here");
+    browser.choose_file(r#"[{"key": "/app/a", "value": "MQ=="}]"#);
+    browser.see("it is unclear whether the texts are in base64");
     for file in [&output(kvs), r#"[{"key": "/app/c", "flags": 0, "value": "MQ=="}]"#, list] {
-        choose_file(&browser, file);
+        browser.choose_file(file);
         browser.click("Import 1 key");
         browser.wait("!document.querySelector('dialog[open]')");
         browser.click("Import");
@@ -143,4 +133,22 @@ fn an_import_reads_the_output_of_etcdctl_and_erases_no_value() {
         console.call(0, "kv/range", &json!({"key": base64("/app/b")}))["kvs"][0]["lease"],
         lease.to_string()
     );
+}
+
+#[test]
+fn further_pages_of_a_folder_and_the_results_of_a_search_follow_changes() {
+    let (console, browser) = (Console::start(), Browser::start());
+    for page in 0..6 {
+        let put = |key| json!({"request_put": {"key": base64(format!("{page}-{key:02}"))}});
+        console.call(0, "kv/txn", &json!({"success": Vec::from_iter((0..100).map(put))}));
+    }
+    browser.open(&format!("{}/#keys?key=5-98", console.url));
+    browser.wait("document.querySelector('.tree').innerText.includes('5-99')");
+    console.delete("5-99");
+    console.put("5-98b", "");
+    browser.wait("/5-98b\\s*$/.test(document.querySelector('.tree').innerText)");
+    browser.fill("Search names", "98b");
+    browser.see("1 found");
+    console.put("6-98b", "");
+    browser.see("2 found");
 }

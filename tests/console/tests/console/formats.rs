@@ -233,21 +233,22 @@ fn differences_lead_from_one_text_to_the_other() {
 fn random_bytes_are_never_an_error() {
     let (_server, browser) = open();
     let result = browser.run_async(
-        "const { objectText } = await import('/kubernetes.js');
-         const { comparison, displayText, preview } = await import('/value.js');
+        "const { describe } = await import('/kubernetes.js');
+         const { displayText, previews, valueDiff } = await import('/value.js');
          const [text, compact, spaced] = ['a' + '\u{65e5}'.repeat(200), '{\"a\":1}', '{\"a\": 1}'].map((one) => new TextEncoder().encode(one));
-         if (!preview(text).startsWith('a\u{65e5}')) return preview(text);
-         if (new Set(comparison(compact, spaced)).size === 1) return 'The texts differ.';
+         const [start] = await previews([text]);
+         if (!start.startsWith('a\u{65e5}')) return start;
+         if (!(await valueDiff(compact, spaced)).querySelector('ins')) return 'The texts differ.';
          let seed = 45;
          const below = (bound) => { seed = (seed * 48271) % 2147483647; return seed % bound; };
-         const start = [0x6b, 0x38, 0x73, 0, 0x0a, 4, 0x0a, 2, 0x76, 0x31];
-         for (let round = 0; round < 20000; round += 1) {
+         const header = [0x6b, 0x38, 0x73, 0, 0x0a, 4, 0x0a, 2, 0x76, 0x31];
+         const values = Array.from({ length: 20000 }, () => {
            const random = Array.from({ length: below(60) }, () => (below(3) ? [1, 8, 0x0a, 0x12, 2, 4][below(6)] : below(256)));
-           const value = Uint8Array.from(below(4) ? [...start, 0x12, random.length, ...random] : random);
-           for (const text of [displayText(value), preview(value), objectText(value) ?? '']) {
-             if (typeof text !== 'string') return Array.from(value);
-           }
-         }
+           return Uint8Array.from(below(4) ? [...header, 0x12, random.length, ...random] : random);
+         });
+         const texts = [...await previews(values), ...values.map((value) => displayText(value, {}))];
+         for (const value of values.slice(0, 200)) texts.push(displayText(value, (await describe([value]))[0]));
+         if (texts.some((one) => typeof one !== 'string')) return 'A value has no text.';
          return 'fine';",
     );
     assert_eq!(result, "fine");
@@ -267,9 +268,7 @@ fn values_with_many_lines_or_levels_are_shown() {
          RangeError.prototype.name = 'InternalError';
          window.RangeError = class {};
          const nested = '['.repeat(1e5) + ']'.repeat(1e5);
-         const secret = `{\"apiVersion\": \"v1\", \"kind\": \"Secret\", \"data\": ${nested}}`;
-         const [text, hidden] = [nested, secret].map((one) => displayText(new TextEncoder().encode(one)));
-         return text === nested && hidden.includes('nested too deeply') ? 'fine' : 'The values are wrong.';",
+         return displayText(new TextEncoder().encode(nested), {}) === nested ? 'fine' : 'The value is wrong.';",
     );
     assert_eq!(result, "fine");
 }

@@ -150,7 +150,7 @@ fn all_keys_are_deleted_and_restored() {
     browser.see("Deleted 2 keys");
     let _ = browser.run(LOSE_UNDO);
     browser.click("Undo");
-    browser.see("The change could not be undone");
+    browser.see("it may have happened");
     browser.click("Try again");
     browser.see("Restored 2 keys");
     assert_eq!(["/a", "b"].map(|key| console.get(key)), ["1", "2"].map(|value| Some(value.into())));

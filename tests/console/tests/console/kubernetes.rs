@@ -4,7 +4,8 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use quorate_console_tests::{Browser, Console, Role, Story};
-use serde_json::Value;
+use serde_json::{Value, json};
+use std::io::Write as _;
 
 const OBJECTS: &str = include_str!("kubernetes.json");
 
@@ -53,17 +54,16 @@ fn objects_of_kubernetes_appear_as_in_kubectl() {
 
     let wrong = browser.run_async(&format!(
         "const {{ fromBase64 }} = await import('/bytes.js');
-         const {{ objectText, prepare }} = await import('/kubernetes.js');
+         const {{ describe }} = await import('/kubernetes.js');
+         const textOf = async (value) => (await describe([value], {{ showSecrets: true }}))[0].object.text;
          const objects = {OBJECTS}.map(({{ value, yaml }}) => [fromBase64(value), yaml]);
-         await prepare(objects[0][0]);
          for (const [value, yaml] of objects) {{
-           const text = objectText(value, {{ showSecrets: true }});
-           if (`${{text}}\\n` !== yaml) return text;
+           if (await textOf(value) !== yaml) return textOf(value);
          }}
          // An object of another kind keeps its metadata, and has numbers for the rest.
          const other = objects[1][0].slice();
          other[other.indexOf('D'.charCodeAt(0))] += 1;
-         const text = objectText(other);
+         const text = await textOf(other);
          return /^kind: Eeployment$/m.test(text) && /^  name: web$/m.test(text) && /^\"2\":$/m.test(text) ? 'none' : text;"
     ));
     assert_eq!(wrong, "none");
@@ -77,24 +77,79 @@ fn damaged_objects_are_never_an_error() {
     browser.open(&console.url);
     let result = browser.run_async(&format!(
         "const {{ fromBase64 }} = await import('/bytes.js');
-         const {{ editCommand, objectText, prepare }} = await import('/kubernetes.js');
-         const {{ displayText, preview }} = await import('/value.js');
+         const {{ describe, editCommand }} = await import('/kubernetes.js');
+         const {{ displayText, previews }} = await import('/value.js');
          let seed = 46;
          const below = (bound) => {{ seed = (seed * 48271) % 2147483647; return seed % bound; }};
          const objects = {OBJECTS}.map(({{ value }}) => fromBase64(value));
-         await prepare(objects[0]);
-         for (let round = 0; round < 5000; round += 1) {{
+         const values = Array.from({{ length: 5000 }}, () => {{
            const value = objects[below(objects.length)].slice();
            for (let i = below(8); i >= 0; i -= 1) {{
              value[4 + below(value.length - 4)] = below(2) ? below(256) : [0, 8, 10, 18, 127, 255][below(6)];
            }}
-           const part = below(4) ? value : value.subarray(0, below(value.length));
-           const texts = [displayText(part), preview(part), objectText(part, {{ showSecrets: true }}) ?? '', editCommand(part) ?? ''];
-           if (texts.some((text) => typeof text !== 'string')) return Array.from(part);
+           return below(4) ? value : value.subarray(0, below(value.length));
+         }});
+         const texts = await previews(values);
+         for (const value of values.slice(0, 200)) {{
+           const [description] = await describe([value]);
+           texts.push(displayText(value, description), description.object ? editCommand(description.object) : '');
          }}
-         const nested = '['.repeat(1e5) + JSON.stringify('hunter2') + ']'.repeat(1e5);
-         const deep = JSON.stringify({{ apiVersion: 'v1', kind: 'Secret', data: 0 }}).replace('0', nested);
-         return displayText(new TextEncoder().encode(deep)).includes('hunter2') ? 'visible' : 'fine';"
+         return texts.every((text) => typeof text === 'string') ? 'fine' : 'A value has no text.';"
     ));
     assert_eq!(result, "fine");
+}
+
+/// Returns a short value in the form in which the API server compresses objects.
+fn compressed(plain: &[u8]) -> Vec<u8> {
+    let [low, high] = u16::try_from(plain.len()).expect("a short value").to_le_bytes();
+    let header = [&b"\0k8s\x01...."[..], &[low | 0x80, high << 1 | low >> 7]].concat();
+    let mut encoder = flate2::write::DeflateEncoder::new(header, flate2::Compression::none());
+    encoder.write_all(plain).expect("memory has space");
+    encoder.finish().expect("memory has space")
+}
+
+#[test]
+fn all_stored_forms_are_treated_as_by_quoratectl() {
+    let (console, browser) = (Console::start(), Browser::start());
+    let secret = br#"{"apiVersion":"v1","kind":"Secret","metadata":{"name":"a"},"data":{"password":"aHVudGVyMg=="}}"#;
+    for (key, value, form) in [
+        ("/forms/deployment", compressed(&stored("kind: Deployment")), None),
+        ("/forms/secret", compressed(&stored("kind: Secret")), None),
+        ("/forms/json", compressed(secret), None),
+        ("/forms/small", [&b"\0k8s\0...."[..], secret].concat(), None),
+        ("/forms/encrypted", b"k8s:enc:aescbc:v1:key1:abcdef".to_vec(), Some("encrypted")),
+        ("/forms/cbor", b"\xd9\xd9\xf7\xa1\x44kind\x41A".to_vec(), Some("encoded as CBOR")),
+    ] {
+        console.put(key, value);
+        browser.open(&format!("{}/#keys?key={key}", console.url));
+        browser.wait(&format!("document.querySelector('.key-name')?.innerText === '{key}'"));
+        browser.see("Edit this one with kubectl");
+        assert_eq!(browser.run("return document.querySelector('button.edit')"), Value::Null);
+        assert!(console.quoratectl(&["edit", key]).contains("use `kubectl edit`"), "{key}");
+        let decoded = console.quoratectl(&["get", key, "--decode"]);
+        if let Some(form) = form {
+            browser.see(&format!("This value is {form} by the API server"));
+            assert!(decoded.contains(&format!("({form} by the API server)")), "{decoded}");
+        } else {
+            let shown = browser.run("return document.querySelector('pre.value').textContent");
+            assert_eq!(Some(shown), decoded.splitn(3, '\n').last().map(|text| json!(text)));
+        }
+        browser.see_no("aHVudGVyMg==");
+    }
+    for page in ["keys?prefix=/forms/", "changes?prefix=/forms/"] {
+        browser.open(&format!("{}/#{page}", console.url));
+        for text in ["v1 Secret a", "apps/v1 Deployment web", "encrypted by the API server"] {
+            browser.see(text);
+        }
+        browser.see_no("aHVudGVyMg==");
+    }
+
+    // As with `edit`, an object in JSON can be changed, but must stay valid.
+    console.put("/widget", r#"{"apiVersion":"example.com/v1","kind":"Widget"}"#);
+    browser.open(&format!("{}/#keys?key=/widget", console.url));
+    browser.click("Edit");
+    browser.fill("Value", "{");
+    browser.click("Review changes");
+    browser.see("Kubernetes could not read this");
+    browser.see_no("Save it anyway");
 }

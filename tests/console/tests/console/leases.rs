@@ -1,11 +1,9 @@
 //! Leases, locks and their clients.
 
-use process::TIMEOUT;
-use quorate_console_tests::{Console, Key, Role, Story, base64};
+use quorate_console_tests::{Browser, Console, Role, Story, base64};
 use serde_json::json;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::time::Instant;
 
 #[test]
 fn the_owner_of_a_lock_is_visible() {
@@ -55,33 +53,60 @@ fn the_owner_of_a_lock_is_visible() {
 }
 
 #[test]
-fn leases_that_expire_together_are_removed_with_one_request() {
+fn a_lock_that_changes_hands_shows_its_new_queue() {
     let (mut console, browser) = Story::start_without_lock();
-    let leases =
-        [(); 8].map(|()| console.call(0, "lease/grant", &json!({"TTL": 600}))["ID"].clone());
-    browser.open(&format!("{}/#leases", console.url));
-    browser.see("8 leases");
-    console.kill(Role::Follower);
-    for lease in leases {
-        console.call(0, "lease/revoke", &json!({"ID": lease}));
+    console.call(0, "lease/grant", &json!({"ID": 1, "TTL": 600}));
+    // The order of the queue is not that of the ids.
+    for id in [0xc, 0xa, 0xd, 0xb] {
+        console.call(0, "lease/grant", &json!({"ID": id, "TTL": 600}));
+        console.call(0, "kv/put", &json!({"key": base64(format!("/lock/{id:x}")), "lease": id}));
     }
-    let _ = browser.run(
-        "const send = window.fetch;
-         window.lists = 0;
-         window.fetch = async (url, options) => {
-           if (url.endsWith('lease/leases')) {
-             window.lists += 1;
-             // A slow response.
-             await new Promise((resolve) => { setTimeout(resolve, 500); });
-           }
-           return send(url, options);
-         };
-         // The page now reads the leases again.
-         const end = performance.now() + 1e6;
-         performance.now = () => end;",
-    );
-    browser.see("There are no leases");
-    assert_eq!(browser.run("return window.lists"), 1);
+    let see_queue = |lines: &[&str]| {
+        browser.wait(&format!(
+            "[...document.querySelectorAll('tbody td.mono')].map((cell) => cell.innerText).join() === {}",
+            json!(lines.join(","))
+        ));
+    };
+    browser.open(&format!("{}/#leases", console.url));
+    see_queue(&[
+        "/lock/c holds the lock",
+        "/lock/a waits for the lock as number 1",
+        "/lock/d waits for the lock as number 2",
+        "/lock/b waits for the lock as number 3",
+        "none",
+    ]);
+    console.kill(Role::Leader);
+    // The lease stays, as after an unlock.
+    console.delete("/lock/c");
+    see_queue(&[
+        "/lock/a holds the lock",
+        "/lock/d waits for the lock as number 1",
+        "/lock/b waits for the lock as number 2",
+        "none",
+        "none",
+    ]);
+}
+
+#[test]
+fn one_of_many_leases_is_found_with_one_request() {
+    let (console, browser) = (Console::start(), Browser::start());
+    for id in 0x1_0000..0x1_0000 + 1200 {
+        console.call(0, "lease/grant", &json!({"ID": id, "TTL": 600}));
+    }
+    console.call(0, "kv/put", &json!({"key": base64("/Last"), "lease": 0x1_04af}));
+    for text in ["104af", "last"] {
+        browser.open("about:blank");
+        browser.open(&format!("{}/#leases?id={text}", console.url));
+        browser.see("1,200 leases, 1 with");
+        browser.see("/Last");
+        let requests = "return performance.getEntriesByType('resource').filter(({ name }) => name.includes('/v3/lease/')).length";
+        assert_eq!(browser.run(requests), 0);
+        browser.see_no("quorum");
+    }
+    browser.click("Leases");
+    browser.see("The table has the first 100");
+    browser.click("Show 100 more");
+    browser.see("The table has the first 200");
 }
 
 /// Sends a request for a lease on a new connection. Returns the open connection, and its address.
@@ -116,9 +141,7 @@ fn the_client_that_holds_a_lock_is_found() {
     let (mut console, browser) = Story::start_without_lock();
     let token = console.enable_auth().to_owned();
     browser.open(&format!("{}/#leases", console.url));
-    browser.fill("User", "root");
-    browser.fill("Password", "pw");
-    browser.key(Key::Enter);
+    browser.log_in("root");
     browser.see("There are no leases");
     let ids = [0x1000_000a, 0x1000_000b];
     let [(_holder, holder), (waiter_stream, waiter)] =
@@ -134,18 +157,7 @@ fn the_client_that_holds_a_lock_is_found() {
     let see_clients = |texts: &[&str]| {
         let shown =
             "[...document.querySelectorAll('.clients')].map((one) => one.innerText).join('|')";
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let found = browser.wait(&format!("!{shown}.includes('\u{2026}') && {shown}"));
-            if found == texts.join("|") {
-                break;
-            }
-            // The page omits a member that does not respond within two seconds. This refreshes it.
-            assert!(Instant::now() < deadline, "{found} instead of {texts:?}");
-            let _ =
-                browser.run("document.querySelectorAll('.clients').forEach((one) => one.remove())");
-            browser.type_text("r");
-        }
+        browser.wait(&format!("{shown} === {}", json!(texts.join("|"))));
     };
     let waiter = format!("{waiter} as user root on m1");
     browser.open(&format!("{}/#keys?prefix=/locks/a/", console.url));
@@ -159,7 +171,6 @@ fn the_client_that_holds_a_lock_is_found() {
     drop(waiter_stream);
     let (_holder, holder) = connect(&console, 0, &token, "keepalive", ids[0]);
     let holder = format!("{holder} as user root on m0");
-    browser.click("Refresh");
     see_clients(&[&holder, unknown]);
     browser.click("/locks/a/1000000a");
     see_clients(&[&holder]);

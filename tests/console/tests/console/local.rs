@@ -45,6 +45,12 @@ fn the_operator_needs_the_secret_and_no_login() {
     browser.see("3 of 3 voting members run");
     browser.wait("document.getElementById('user').textContent === 'root'");
     picture("overview");
+    for page in ["usage", "usage?tab=storage"] {
+        browser.open(&format!("{url}#{page}"));
+        browser.see("/team/");
+    }
+    browser.open(&format!("{url}#leases"));
+    browser.see("There are no leases");
     browser.open(&format!("{url}#cluster"));
     browser.wait("document.querySelectorAll('tbody .state.good').length === 3");
     browser.open(&format!("{url}#changes?prefix=/team/&recent=500"));
@@ -105,7 +111,7 @@ fn the_console_of_the_demo_follows_the_loss_of_the_leader_and_of_the_quorum() {
     demo.send("kill follower");
     browser.see("The cluster has no quorum");
     browser.see("The cluster has lost its quorum");
-    browser.see("1/3");
+    browser.see("No quorum");
     picture("quorum");
     demo.send("start all");
     browser.see("3 of 3 voting members run");

@@ -1,6 +1,6 @@
 //! The console while authentication is enabled.
 
-use quorate_console_tests::{Key, Role, Story, base64, prefix_end};
+use quorate_console_tests::{Browser, Console, Key, Role, Story, base64, prefix_end};
 use serde_json::json;
 
 #[test]
@@ -81,18 +81,13 @@ fn users_see_their_rights_and_only_the_pages_and_buttons_for_them() {
     }
     console.put("__quorate/limits/prefix//team/", "keys=7");
     console.enable_auth();
-    let log_in = |user| {
-        browser.fill("User", user);
-        browser.fill("Password", "pw");
-        browser.key(Key::Enter);
-    };
     let see_all = |selector: &str, texts: &str| {
         browser.wait(&format!(
             "[...document.querySelectorAll('{selector}')].filter((one) => one.checkVisibility()).map((one) => one.innerText).join() === '{texts}'"
         ));
     };
     browser.open(&console.url);
-    log_in("ann");
+    browser.log_in("ann");
     browser.see("team/");
     see_all("#views a", "Keys,Changes,Cluster,Access");
     console.kill(Role::Follower);
@@ -114,8 +109,63 @@ fn users_see_their_rights_and_only_the_pages_and_buttons_for_them() {
     }
     browser.click("Log out");
     browser.see("This cluster has authentication enabled");
-    log_in("guest");
+    browser.log_in("guest");
     browser.see("Your rights");
     see_all("#views a", "Cluster,Access");
     browser.see_no("Your limits");
+}
+
+#[test]
+fn a_new_role_changes_the_buttons_and_a_new_password_needs_a_login() {
+    let (console, browser) = (Console::start(), Browser::start());
+    console.put("/team/a", "1");
+    console.add_user("ann");
+    let grant = |kind| {
+        let range =
+            json!({"permType": kind, "key": base64("/team/"), "range_end": base64("/team0")});
+        console.call(0, "auth/role/grant", &json!({"name": "ann", "perm": range}));
+    };
+    grant("READ");
+    console.enable_auth();
+    browser.open(&format!("{}/#keys?key=/team/a", console.url));
+    browser.log_in("ann");
+    browser.wait("visible('Download') && !visible('Edit')");
+    grant("READWRITE");
+    browser.wait("visible('Edit')");
+    grant("READ");
+    browser.wait("visible('Download') && !visible('Edit')");
+
+    console.call(0, "auth/user/changepw", &json!({"name": "ann", "password": "pw"}));
+    browser.see("This cluster has authentication enabled");
+    browser.click("Cancel");
+    browser.see("You are not logged in");
+    browser.see("Not up to date since");
+    console.put("/team/new", "");
+    browser.click("Log in");
+    browser.log_in("ann");
+    browser.wait("document.querySelector('.tree').innerText.includes('new')");
+    browser.see_no("Not up to date");
+}
+
+#[test]
+fn the_calls_of_the_console_need_the_rights_of_their_methods() {
+    let (console, browser) = (Console::start(), Browser::start());
+    console.call(0, "lease/grant", &json!({"ID": 10, "TTL": 600}));
+    console.call(0, "kv/put", &json!({"key": base64("/secret"), "lease": 10}));
+    console.add_user("ann");
+    console.enable_auth();
+    let results = || {
+        browser.run_async(
+            "const { call } = await import('/api.js');
+             const paths = ['console/describe', 'console/activity', 'console/storage', 'usage/leases'];
+             const send = (path) => call(path, path.startsWith('console') ? { values: [], group: 'PREFIX' } : {}, { isBackground: true });
+             return Promise.all(paths.map((path) => send(path).then(() => 'done', (error) => error.message)));",
+        )
+    };
+    browser.open(&format!("{}/#access", console.url));
+    assert_eq!(results(), json!(vec!["user name is empty"; 4]));
+    browser.log_in("ann");
+    browser.see("Your rights");
+    let denied = "permission denied";
+    assert_eq!(results(), json!(["done", denied, denied, denied]));
 }

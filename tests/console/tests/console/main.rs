@@ -7,6 +7,7 @@
 mod accessibility;
 mod busy;
 mod cluster;
+mod cuts;
 mod elsewhere;
 mod folders;
 mod formats;
@@ -19,6 +20,9 @@ mod local;
 mod login;
 mod names;
 mod other_sites;
+mod outages;
+mod outcomes;
 mod overview;
 mod proxy;
+mod surroundings;
 mod usage;

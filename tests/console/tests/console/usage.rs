@@ -1,7 +1,7 @@
 //! The picture of the key space, and the activity of members.
 
 use process::TIMEOUT;
-use quorate_console_tests::{Role, Story};
+use quorate_console_tests::{Browser, Console, Role, Story};
 use serde_json::json;
 use std::time::Instant;
 
@@ -47,19 +47,15 @@ fn the_largest_prefix_is_found() {
     browser.wait("document.querySelector('tbody th')?.innerText === 'large/'");
     browser.click("\u{2191} Up");
     browser.see("All keys");
-    // A member responds only after the user has opened the other tab.
+    // The response arrives only after the user has opened the other tab.
     let _ = browser.run(
         "const send = window.fetch;
          window.fetch = async (url, options) => {
-           if (!url.endsWith('usage/activity')) {
-             const response = await send(url, options);
-             window.isMeasured ||= url.endsWith('usage/storage');
-             return response;
-           }
-           window.fetch = send;
-           return new Promise((_, reject) => {
-             options.signal.addEventListener('abort', () => reject(options.signal.reason));
-           });
+           const response = await send(url, { ...options, signal: null });
+           if (!url.endsWith('console/storage')) return response;
+           window.isMeasured = true;
+           await new Promise((resolve) => { options.signal.addEventListener('abort', resolve); });
+           return response;
          };",
     );
     browser.click("Writes");
@@ -68,7 +64,7 @@ fn the_largest_prefix_is_found() {
     browser.see("Load is an estimate");
     // Only another member has received this write.
     browser.wait(
-        "[...document.querySelectorAll('tbody th')].some((one) => one.innerText === '/small/')",
+        "[...document.querySelectorAll('tbody th')].some((one) => one.innerText === '/large/')",
     );
     browser.see("No figures from m2");
     browser.choose("Member", "m1");
@@ -121,4 +117,63 @@ fn a_client_above_a_limit_is_shown_with_its_rule() {
     }
     browser.see("bytes of prefix /<b>/");
     browser.wait("/bytes: [1-9].* of 0 .*only reports/s.test(document.querySelector('[aria-label=Rules]').innerText)");
+}
+
+#[test]
+fn many_small_prefixes_count_for_their_parent_as_in_top() {
+    let (console, browser) = (Console::start(), Browser::start());
+    for session in 0..2400 {
+        console.put(format!("/sessions/{session}/state"), "1");
+    }
+    for _ in 0..80 {
+        console.put("/calm/a/k", "1");
+    }
+    let top = console.quoratectl(&["top", "--once", "--interval=0", "--by=prefix"]);
+    let prefixes = Vec::from_iter(top.lines().skip(1).filter_map(|line| line.rsplit(' ').next()));
+    assert_eq!(prefixes[..2], ["/sessions/", "/calm/a/"], "{top}");
+    browser.open(&format!("{}/#usage", console.url));
+    let first_rows = |column| {
+        browser.wait(&format!(
+            "document.querySelector('tbody th') && [...document.querySelectorAll('tbody tr')].slice(0, 2).map(({{ cells }}) => [cells[0].innerText, cells[{column}].innerText])"
+        ))
+    };
+    let expected = json!([["/sessions/", "2,400"], ["/calm/a/", "80"]]);
+    assert_eq!(first_rows(4), expected);
+    browser.click("Storage");
+    browser.see("a stronger colour");
+    assert_eq!(first_rows(4), json!([["/sessions/", "2,400"], ["/calm/", "80"]]));
+    browser.click("/sessions/");
+    browser.see("The table has the 200 largest rows");
+}
+
+#[test]
+fn the_largest_prefix_needs_no_leading_slash() {
+    let (console, browser) = (Console::start(), Browser::start());
+    for tenant in 0..300 {
+        console.put(format!("tenants/{tenant}"), "x".repeat(30_000));
+    }
+    console.put("/app/config/a", "x".repeat(100_000));
+    let usage = console.quoratectl(&["usage"]);
+    let prefixes = Vec::from_iter(usage.lines().filter_map(|line| line.rsplit(' ').next()));
+    assert_eq!(prefixes, ["PREFIX", "tenants/", "/", "(total)"]);
+    browser.open(&format!("{}/#usage?tab=storage", console.url));
+    browser.wait("[...document.querySelectorAll('tbody th')].map((one) => one.innerText).join() === 'tenants/,/'");
+}
+
+#[test]
+fn tenants_are_shown_with_their_limits() {
+    let (console, browser) = (Console::start(), Browser::start());
+    console.enable_auth();
+    let folder = tempfile::tempdir().unwrap();
+    let output = folder.path().join("shop").display().to_string();
+    let run = |args: &[&str]| console.quoratectl(&[&["--user=root:pw", "tenant"], args].concat());
+    let added = run(&["add", "shop", "--keys=7", "--out", &output]);
+    assert!(run(&["list"]).contains("active"), "{added}");
+    browser.open(&format!("{}/#usage?tab=limits", console.url));
+    browser.log_in("root");
+    let row = "document.querySelector('[aria-label=Tenants] tbody tr')?.innerText";
+    browser.wait(&format!("/^shop.*active.*keys: 0 of 7/s.test({row})"));
+    let frozen = run(&["freeze", "shop"]);
+    assert!(run(&["list"]).contains("frozen"), "{frozen}");
+    browser.wait(&format!("{row}.includes('frozen')"));
 }

@@ -2,6 +2,7 @@
 
 use super::changes::is_change;
 use super::members::{Failure, Members};
+use super::own_calls;
 use crate::commands::any_member::responds;
 use crate::{Call, Exit};
 use api::quoratepb::FactsRequest;
@@ -95,8 +96,12 @@ impl Calls {
             // The page then shows the user, and offers no login.
             "/v3/auth/status" => {
                 let status = timeout(self.time_limit, self.client.auth_status()).await;
-                let is_disabled = matches!(status, Ok(Ok(status)) if !status.enabled);
-                Ok(whole(json!({"enabled": !is_disabled, "operator": if is_disabled { "" } else { &self.operator }}).to_string()))
+                let is_disabled = matches!(&status, Ok(Ok(status)) if !status.enabled);
+                let operator = if is_disabled { "" } else { &self.operator };
+                Ok(whole(json!({"enabled": !is_disabled, "operator": operator}).to_string()))
+            }
+            path if let Some(name) = path.strip_prefix(console::calls::PATH) => {
+                own_calls::respond(&self.members, self.time_limit, name, body).await.map(whole)
             }
             CALL_WITHOUT_TIMEOUT => self.forward(head, body).await,
             _ => timeout(self.time_limit, self.forward(head, body))

@@ -7,7 +7,7 @@ use api::quoratepb::UndoRequest;
 use prost::Message as _;
 
 /// The paths below `/v3/` whose calls never change the cluster.
-const READS: [&str; 23] = [
+const READS: [&str; 22] = [
     "auth/role/get",
     "auth/role/list",
     "auth/user/get",
@@ -27,9 +27,8 @@ const READS: [&str; 23] = [
     "maintenance/snapshot",
     "maintenance/status",
     "past/times",
-    "usage/activity",
     "usage/lease-clients",
-    "usage/storage",
+    "usage/leases",
     "watch",
 ];
 

@@ -3,7 +3,7 @@
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::output::KeyHistory;
-use crate::values::{Decoder, difference, indented};
+use crate::values::{Decoder, decoder_of_flags, difference, indented};
 use api::etcdserverpb::WatchResponse;
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
@@ -23,7 +23,7 @@ impl Printer {
         let diff = call.switch("diff");
         Printer {
             needs_header: is_terminal,
-            decoder: Decoder::of_flags(call, is_terminal || diff),
+            decoder: decoder_of_flags(call, is_terminal || diff),
             previous: diff.then(Bytes::new),
         }
     }

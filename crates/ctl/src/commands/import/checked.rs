@@ -1,6 +1,5 @@
 //! [`Checked`]: the whole input of an import, valid and sorted. The keys are in memory, and the values in a temporary file.
 
-use super::values::without_position;
 use super::{Entry, Parser};
 use crate::Exit;
 use crate::key_text::key_text;
@@ -12,6 +11,7 @@ use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write as _};
 use std::os::unix::fs::FileExt as _;
+use values::import::without_position;
 
 const LEASE_BYTES: usize = 8;
 

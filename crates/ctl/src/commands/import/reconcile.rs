@@ -11,7 +11,7 @@ use crate::commands::key_note::KeyNote;
 use crate::commands::pages::Pages;
 use crate::commands::put_batch::{BYTES_MAX, KEYS_MAX};
 use crate::key_text::key_text;
-use crate::values::Decoder;
+use crate::values::{self, Decoder};
 use crate::{Call, Exit, Io};
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
@@ -355,7 +355,7 @@ impl Reconciler<'_> {
             return Ok(());
         }
         self.import.progress.clear();
-        self.io.print(decoder.change(key, old, new))
+        self.io.print(values::change(decoder, key, old, new))
     }
 
     /// Returns false if a key has changed.

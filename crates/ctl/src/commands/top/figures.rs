@@ -1,66 +1,16 @@
 //! The columns of `top`: rates, and the names of clients, users and prefixes.
 
 use crate::exit::Exit;
-use api::quoratepb::Activity;
 use cli::size;
+pub(super) use usage::top::{FIGURES, Figure, LOAD, Rates};
 
-/// A figure: a column that shows a rate per second.
-#[derive(Debug)]
-pub(super) struct Figure {
-    /// The name for `--sort`. The heading is the same in capitals, and JSON has `_` for `-`.
-    pub(super) name: &'static str,
-    /// Whether the column counts bytes.
-    is_bytes: bool,
-    read: fn(&Activity) -> f64,
-}
-
-const fn count(name: &'static str, read: fn(&Activity) -> f64) -> Figure {
-    Figure { name, is_bytes: false, read }
-}
-
-const fn bytes(name: &'static str, read: fn(&Activity) -> f64) -> Figure {
-    Figure { name, is_bytes: true, read }
-}
-
-/// The columns with rates, in their order. If the terminal is too narrow, the last ones are omitted.
-///
-/// `load` is the member's estimate of the work that the requests cause. Its unit is one put of a small value.
-pub(super) const FIGURES: [Figure; 10] = [
-    count("load", |row| row.load),
-    count("reads", |row| row.reads as f64),
-    count("writes", |row| row.writes as f64),
-    bytes("read-bytes", |row| row.read_bytes as f64),
-    bytes("written-bytes", |row| row.written_bytes as f64),
-    count("watches", |row| row.watches as f64),
-    count("events", |row| row.events as f64),
-    bytes("event-bytes", |row| row.event_bytes as f64),
-    count("deletes", |row| row.deletes as f64),
-    count("slow-requests", |row| row.slow_requests as f64),
-];
-
-/// The position of the load in [`Rates`].
-pub(super) const LOAD: usize = 0;
-
-/// A rate for each of [`FIGURES`].
-pub(super) type Rates = [f64; FIGURES.len()];
-
-/// Returns the rates of a row that covers `seconds`.
-pub(super) fn rates(row: &Activity, seconds: f64) -> Rates {
-    std::array::from_fn(|at| {
-        let rate = (FIGURES[at].read)(row) / seconds;
-        if rate.is_finite() { rate } else { 0.0 }
-    })
-}
-
-impl Figure {
-    /// Returns a rate as text.
-    #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
-    pub(super) fn text(&self, rate: f64) -> String {
-        if self.is_bytes {
-            return size(rate as i64);
-        }
-        if rate > 0.0 && rate < 9.95 { format!("{rate:.1}") } else { format!("{rate:.0}") }
+/// Returns a rate as text.
+#[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
+pub(super) fn rate_text(figure: &Figure, rate: f64) -> String {
+    if figure.is_bytes {
+        return size(rate as i64);
     }
+    if rate > 0.0 && rate < 9.95 { format!("{rate:.1}") } else { format!("{rate:.0}") }
 }
 
 /// The columns with names, after those with rates.
@@ -108,19 +58,12 @@ mod tests {
 
     #[test]
     fn rates_are_shown_with_few_digits() {
-        let text = |at: usize, rate| FIGURES[at].text(rate);
+        let text = |at: usize, rate| rate_text(&FIGURES[at], rate);
         assert_eq!(
             [0.0, 0.25, 9.9, 9.96, 12_345.6].map(|rate| text(0, rate)),
             ["0", "0.2", "9.9", "10", "12346"]
         );
         assert_eq!([0.0, 2_100_000.0].map(|rate| text(3, rate)), ["0 B", "2.1 MB"]);
-    }
-
-    #[test]
-    fn invalid_figures_of_a_server_are_ignored() {
-        let row = Activity { load: f64::NAN, reads: 10, ..Activity::default() };
-        assert_eq!(rates(&row, 2.0)[..2], [0.0, 5.0]);
-        assert_eq!(rates(&row, 0.0), [0.0; FIGURES.len()]);
     }
 
     #[test]

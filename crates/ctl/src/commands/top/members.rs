@@ -11,14 +11,11 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
+use usage::top::MEMBER_ROWS_MAX;
 
 /// Maximum time to wait for the response of a member, in addition to the measured period. A longer time would delay
 /// the output of `top --once` if a member has failed.
 pub(super) const ACTIVITY_DELAY_MAX: Duration = Duration::from_secs(2);
-
-/// Maximum number of rows that `top` requests from each member. Further rows would lengthen the responses, and
-/// describe only a small part of the load.
-pub(super) const ACTIVITY_ROWS_MAX: i64 = 1000;
 
 /// The response of the member at an endpoint, or the reason why there is none.
 #[derive(Debug, Clone)]
@@ -32,7 +29,7 @@ pub(super) struct Reply {
 /// Returns the load of a member during the next `period`, or since the member's start if `period` is zero.
 async fn activity(endpoint: String, client: &Client, group: Group, period: Duration) -> Reply {
     let period = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
-    let request = ActivityRequest { group: group.into(), period, limit: ACTIVITY_ROWS_MAX };
+    let request = ActivityRequest { group: group.into(), period, limit: MEMBER_ROWS_MAX };
     let result =
         client.admin().activity(&request).await.map_err(|error| statistics_error_text(&error));
     let effects = if result.is_ok() {

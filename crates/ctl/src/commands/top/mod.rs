@@ -2,17 +2,15 @@
 //! that the members do, in which a put of a small value counts as 1. The load, the reads and the other numbers are
 //! shown as rates per second.
 //!
-//! The module `members` requests the rates, `rows` adds them up, and `prefixes` merges prefixes with little load into
-//! their parents. `figures` defines the columns, `table` formats the result, and `live` updates it on a terminal.
+//! The module `members` requests the rates, and `rows` adds them up with `usage::top`. `figures` defines the columns,
+//! `table` formats the result, and `live` updates it on a terminal.
 //! `lease` implements `top --lease`, which lists the clients of a lease instead.
 
 mod figures;
 mod lease;
 mod live;
 mod members;
-mod prefixes;
 mod rows;
-mod sum;
 mod table;
 
 pub(super) use members::statistics_error_text;

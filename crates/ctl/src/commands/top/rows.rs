@@ -1,23 +1,12 @@
 //! Adds up the replies of all members, and returns the rows that `top` shows.
 
-use super::figures::{LOAD, Rates, SortColumn, rates};
+use super::figures::{LOAD, Rates, SortColumn};
 use super::members::Reply;
-use super::prefixes::roll_up;
-use super::sum::{Sum, add, host, limit_levels};
+use api::quoratepb::ActivityResponse;
 use api::quoratepb::activity_request::Group;
-use api::quoratepb::{Activity, ActivityResponse};
-use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A row of `top`. If the row covers several clients, `client` names the one with more than half of the load, and is
-/// empty if no client has that much. The same applies to `user` and `prefix`.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Row {
-    pub(super) rates: Rates,
-    pub(super) client: String,
-    pub(super) user: String,
-    pub(super) prefix: Bytes,
-}
+pub(super) use usage::top::Row;
+use usage::top::{Sums, add};
 
 /// The data for one screen of `top`: the load of all members at about the same time.
 #[derive(Debug, Default)]
@@ -91,67 +80,6 @@ impl Snapshot {
 
 fn member_id(response: &ActivityResponse) -> u64 {
     response.header.map_or(0, |header| header.member_id)
-}
-
-/// The sums by host, user and prefix. In groups by prefix or user, the other fields are empty.
-#[derive(Debug, Default)]
-struct Sums(BTreeMap<(String, String, Bytes), Sum>);
-
-impl Sums {
-    fn add(&mut self, group: Group, response: &ActivityResponse) {
-        let seconds = response.period as f64 / 1000.0;
-        let mut remaining = response.total.as_ref().map(|total| rates(total, seconds));
-        for row in &response.rows {
-            let rates = rates(row, seconds);
-            if let Some(remaining) = &mut remaining {
-                remaining.iter_mut().zip(&rates).for_each(|(left, rate)| *left -= rate);
-            }
-            self.sum(group, row).add(row, &rates);
-        }
-        // The load of the rows that the member omits because of the limit. If the member omits no rows, rounding
-        // can still leave a tiny remainder, which is ignored.
-        let remaining =
-            remaining.unwrap_or_default().map(|rate| if rate > 1e-6 { rate } else { 0.0 });
-        if remaining.iter().any(|rate| *rate > 0.0) {
-            let row = Activity::default();
-            self.sum(group, &row).add(&row, &remaining);
-        }
-    }
-
-    /// Returns the sum to which a member's row belongs.
-    ///
-    /// A client has a connection to each member, and these have different ports. So rows belong to the same
-    /// client if they have the same host (the address without the port), the same user, and the same most used prefix.
-    fn sum(&mut self, group: Group, row: &Activity) -> &mut Sum {
-        let (client, user, prefix) =
-            (host(&row.client), row.user.clone(), limit_levels(&row.prefix));
-        let key = match group {
-            Group::Client => (client, user, prefix),
-            Group::Prefix => (String::new(), String::new(), prefix),
-            Group::User => (String::new(), user, Bytes::new()),
-        };
-        self.0.entry(key).or_default()
-    }
-
-    fn into_rows(self, group: Group, rate_column: usize) -> Vec<Row> {
-        if group == Group::Prefix {
-            let sums = self.0.into_iter().map(|((_, _, prefix), sum)| (prefix, sum)).collect();
-            let row = |(prefix, sum): (Bytes, Sum)| Row {
-                rates: sum.rates,
-                client: sum.client(),
-                user: sum.users.dominant_name(),
-                prefix,
-            };
-            return roll_up(sums, rate_column).into_iter().map(row).collect();
-        }
-        let row = |sum: Sum| Row {
-            rates: sum.rates,
-            client: sum.client(),
-            user: sum.users.dominant_name(),
-            prefix: sum.prefixes.dominant_name(),
-        };
-        self.0.into_values().map(row).collect()
-    }
 }
 
 /// Sorts by a column: rates in descending order, and names in ascending order. Equal rows are sorted by their load.

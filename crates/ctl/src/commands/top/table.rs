@@ -3,7 +3,7 @@
 //! `FIGURES` lists the columns with rates, such as reads per second. `NAMES` lists the columns with the client, the
 //! user and the prefix. A `Snapshot` is one measurement of the load, not a snapshot of the database or of raft.
 
-use super::figures::{FIGURES, LOAD, NAMES, Rates, SortColumn};
+use super::figures::{FIGURES, LOAD, NAMES, Rates, SortColumn, rate_text};
 use super::rows::{Row, Snapshot};
 use crate::key_text::key_text;
 use crate::output::{Json, Object, Printable, Rows, TextOutput, align};
@@ -77,10 +77,10 @@ impl Table<'_> {
             let cell = |at: &usize| match *at {
                 LOAD => format!(
                     "{} {:>3}%",
-                    FIGURES[LOAD].text(row.rates[LOAD]),
+                    rate_text(&FIGURES[LOAD], row.rates[LOAD]),
                     percent(row.rates[LOAD], total)
                 ),
-                at => FIGURES[at].text(row.rates[at]),
+                at => rate_text(&FIGURES[at], row.rates[at]),
             };
             columns.iter().map(cell).chain(shown_names(self.name_cells(row))).collect()
         };
@@ -168,7 +168,7 @@ impl Printable for Table<'_> {
 
     fn rows(&self) -> Option<Rows> {
         let row = |row: &Row| {
-            let rates = FIGURES.iter().zip(row.rates).map(|(figure, rate)| figure.text(rate));
+            let rates = FIGURES.iter().zip(row.rates).map(|(figure, rate)| rate_text(figure, rate));
             rates.chain(self.name_cells(row)).collect()
         };
         Some(Rows { head: &HEAD, rows: self.limited_rows().iter().map(row).collect() })

@@ -42,8 +42,8 @@ fn the_load_of_all_members_is_added_up() {
     let want = "   LOAD  WRITES  CLIENT    PREFIX\n60  75%      10  10.0.0.7  /app/\n";
     assert_eq!(output, want);
     let sent: Vec<ActivityRequest> = test_server.server.requests("Activity");
-    // `--limit` applies only to the output. `top` requests up to `ACTIVITY_ROWS_MAX` rows from each member.
-    let want = ActivityRequest { group: Group::Client.into(), period: 500, limit: 1000 };
+    // `--limit` applies only to the output. `top` requests up to `MEMBER_ROWS_MAX` rows from each member.
+    let want = ActivityRequest { group: Group::Client.into(), period: 500, limit: 10_000 };
     assert_eq!(sent, [want, want]);
 }
 

@@ -56,6 +56,7 @@ fn rows() -> Vec<Row> {
         (Method::PastTimes, Read),
         (Method::RulesConfirm, Read),
         (Method::UsageLeaseClients, Read),
+        (Method::UsageLeases, Read),
     ];
     let hold = api::quoratepb::HoldRequest { key: "k".into(), value: "keys=1".into() };
     rows.push(row(Method::RulesHold, Change, &hold, r#"{"key":"k","limits":"keys=1"}"#));

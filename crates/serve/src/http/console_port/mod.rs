@@ -10,6 +10,8 @@
 //!   browser only connects to this port.
 //! - A call cannot use a WebSocket: the header `Upgrade` is ignored.
 
+mod own_calls;
+
 use super::gateway;
 use super::remote::{self, Remote};
 use crate::body::{Body, Response, whole};
@@ -19,6 +21,7 @@ use config::{ConsoleSettings, Url};
 use console::{Rejection, Rules};
 use http::{HeaderValue, Request, header};
 use net::{Endpoint, TlsOptions};
+use own_calls::OwnCalls;
 use std::net::SocketAddr;
 
 /// A call that the client port lacks. It makes this member a client of all others.
@@ -150,6 +153,11 @@ impl ConsolePort {
             return Ok(gateway::json_response(
                 remote.examine(&self.grpc, &caller.with_metadata(&head.headers)).await,
             ));
+        }
+        if let Some(name) = path.strip_prefix(console::calls::PATH) {
+            let caller = &caller.with_metadata(&head.headers);
+            let calls = OwnCalls { grpc: &self.grpc, caller, tls: &self.tls };
+            return Ok(gateway::json_response(calls.respond(name, body).await));
         }
         let request = Request::from_parts(head, body);
         let mut response = gateway::handle(&self.grpc, &caller, &path, request).await;

@@ -136,7 +136,7 @@ impl Server {
             add_leases(txn, &mut leases);
         }
         if !leases.is_empty() {
-            for key in self.keys_of_leases(&leases).await? {
+            for (_, key) in self.keys_of_leases(&leases).await? {
                 auth.check_write(user, &key, &bytes::Bytes::new())?;
             }
         }

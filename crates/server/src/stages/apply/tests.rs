@@ -67,7 +67,7 @@ fn the_keys_of_a_lease_are_copied_only_if_they_are_requested() {
     let request = ApplyRequest::LeaseKeys { ids: vec![6, 7, 8], reply };
     assert!(single.member.shared().queues.apply.try_send(request).is_ok());
     single.settle();
-    assert_eq!(keys.try_recv(), Ok(vec!["key".into()]));
+    assert_eq!(keys.try_recv(), Ok(vec![(7, "key".into())]));
 }
 
 #[test]

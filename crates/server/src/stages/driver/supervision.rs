@@ -42,6 +42,7 @@ impl Driver {
             sync_time: self.log_disk.sync_times.median(),
         };
         out.successor = self.leadership.successor(&self.raw, &self.peer_activity, self.now);
+        out.transfers += self.leadership.take_transfers();
         match self.leadership.tick(&facts) {
             Decision::Stay => {}
             Decision::Transfer { to, reason } => {

@@ -135,8 +135,11 @@
     lead 0
     doctor --endpoints=$CLIENT0 --threshold elections=2
     quoratectl doctor --endpoints=$CLIENT0 | grep voting
-    lead 1
+    restart 0
     lead 0
+    restart 0
+    lead 0
+    restart 0
   remedy: |
     kill 1
     spawn 0 --election-timeout=2000

@@ -4,6 +4,7 @@
 
 use super::*;
 use api::etcdserverpb::ResponseHeader;
+use api::quoratepb::Activity;
 
 /// Returns a row of a member's response.
 fn activity(client: &str, prefix: &'static str, load: f64) -> Activity {

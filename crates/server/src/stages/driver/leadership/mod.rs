@@ -70,6 +70,10 @@ pub(super) struct Leadership {
     predecessor: (u64, u64),
     /// The last term whose leader has stepped down without a successor. A slow store is never the reason for that.
     abandoned_term: u64,
+    /// The last term that has started with a transfer of the leadership.
+    transferred_term: u64,
+    /// The number of such terms that were not reported yet.
+    transfers: u64,
     term: Term,
 }
 
@@ -125,6 +129,8 @@ impl Leadership {
             unproven_handover: None,
             predecessor: (raft::NONE, 0),
             abandoned_term: 0,
+            transferred_term: 0,
+            transfers: 0,
             term: Term::default(),
         }
     }
@@ -143,6 +149,18 @@ impl Leadership {
         self.links.record(peer, took, now);
     }
 
+    fn count_transfer(&mut self, new_term: u64) {
+        if new_term > self.transferred_term {
+            self.transferred_term = new_term;
+            self.transfers += 1;
+        }
+    }
+
+    /// Returns the number of transfers of the leadership that this member has noticed since the last call.
+    pub(super) fn take_transfers(&mut self) -> u64 {
+        std::mem::take(&mut self.transfers)
+    }
+
     /// Inspects a message that is not from an earlier term.
     pub(super) fn message_received(&mut self, message: &Message, now: Duration) {
         match message.r#type() {
@@ -155,7 +173,11 @@ impl Leadership {
             MessageType::MsgTimeoutNow => {
                 self.unproven_handover = Some(message.term());
                 self.predecessor = (message.from(), message.term());
+                self.count_transfer(message.term().saturating_add(1));
                 self.pause.adopt(PauseHint::of(message), now);
+            }
+            MessageType::MsgVote if message.context() == raft::TRANSFER_CONTEXT => {
+                self.count_transfer(message.term());
             }
             MessageType::MsgForgetLeader => {
                 self.unproven_handover = Some(message.term());

@@ -3,7 +3,7 @@
 //! A *row* (`Activity`) counts the requests of one client, prefix or user on one member. Its *load* is the member's
 //! estimate of the work that these requests cause, where one put of a small value is 1. The sums are rates per second.
 
-use super::figures::{LOAD, Rates};
+use super::rates::{LOAD, Rates};
 use api::quoratepb::Activity;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -73,7 +73,8 @@ impl Sum {
     }
 }
 
-pub(super) fn add(rates: &mut Rates, more: &Rates) {
+/// Adds `more` to `rates`.
+pub fn add(rates: &mut Rates, more: &Rates) {
     rates.iter_mut().zip(more).for_each(|(rate, more)| *rate += more);
 }
 

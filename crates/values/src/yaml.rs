@@ -1,13 +1,20 @@
 //! Writes YAML in the style of kubectl.
 
-use super::is_unprintable;
 use serde_json::Value;
 
 /// YAML requires a question mark before a longer name.
 const PLAIN_NAME_MAX: usize = 1000;
 
+/// Returns true for a character that can change a terminal's output, or that YAML permits only as an escape.
+#[must_use]
+pub fn is_unprintable(letter: char) -> bool {
+    letter.is_control()
+        || matches!(letter, '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+}
+
 /// Returns a value as lines that start with `indent`, without a final line break.
-pub(super) fn to_yaml(value: &Value, indent: &str) -> String {
+#[must_use]
+pub fn to_yaml(value: &Value, indent: &str) -> String {
     let inner = format!("{indent}  ");
     let lines: Vec<String> = match value {
         Value::String(text) => return scalar(text, indent),

@@ -3,7 +3,7 @@
 //! A prefix with a small share has no row: its load is added to its parent, so `/app/users/1/` to `/app/users/`. No
 //! load is counted twice, and the sum of all rows stays the same. (These are hierarchical heavy hitters.)
 
-use super::figures::LOAD;
+use super::rates::LOAD;
 use super::sum::Sum;
 use bytes::Bytes;
 use std::collections::BTreeMap;

@@ -17,7 +17,8 @@ const DEFLATE: u8 = 1;
 const PLAIN_BYTES_MAX: u64 = 4 << 20;
 
 /// Returns the name of a value's binary form, if it has one.
-pub(super) fn binary_form(value: &[u8]) -> Option<&'static str> {
+#[must_use]
+pub fn binary_form(value: &[u8]) -> Option<&'static str> {
     let forms = [
         (PROTOBUF, "encoded as protobuf"),
         (CBOR, "encoded as CBOR"),

@@ -1,5 +1,4 @@
-//! Decodes the objects that Kubernetes stores, with the console's table of fields. The header of
-//! `crates/console/static/kubernetes-fields.js` describes the table.
+//! Decodes the objects that Kubernetes stores. The header of `kubernetes-fields.txt` describes the table of their fields.
 
 use super::stored_form::{ENCRYPTED, PROTOBUF, decompress};
 use super::yaml::to_yaml;
@@ -19,17 +18,22 @@ const PUBLIC: [&str; 5] = ["apiVersion", "kind", "metadata", "type", "immutable"
 /// The JSON pointer to the copy of an object that `kubectl apply` keeps in its metadata.
 const APPLIED_COPY: &str = "/annotations/kubectl.kubernetes.io~1last-applied-configuration";
 
-static KINDS: LazyLock<Vec<&str>> = LazyLock::new(|| table("KINDS"));
-static MESSAGES: LazyLock<Vec<&str>> = LazyLock::new(|| table("MESSAGES"));
+static TABLE: LazyLock<Table> = LazyLock::new(|| {
+    let (_, lines) =
+        include_str!("kubernetes-fields.txt").split_once("\nKINDS\n").unwrap_or_default();
+    let (kinds, messages) = lines.split_once("\nMESSAGES\n").unwrap_or_default();
+    Table { kinds: kinds.lines().collect(), messages: messages.lines().collect() }
+});
 
-fn table(name: &str) -> Vec<&'static str> {
-    let (_, rest) =
-        console::KUBERNETES_FIELDS.split_once(&format!("{name} = `")).unwrap_or_default();
-    rest.split('`').next().unwrap_or_default().lines().skip(1).collect()
+/// The lines of both parts of the table.
+struct Table {
+    kinds: Vec<&'static str>,
+    messages: Vec<&'static str>,
 }
 
 /// Returns an object in protobuf, or one in JSON, as custom resources are stored. Both can be compressed.
-pub(super) fn parse(value: &[u8]) -> Option<Value> {
+#[must_use]
+pub fn parse(value: &[u8]) -> Option<Value> {
     let plain = decompress(value);
     let value = plain.as_deref().unwrap_or(value);
     match value.strip_prefix(PROTOBUF) {
@@ -40,8 +44,21 @@ pub(super) fn parse(value: &[u8]) -> Option<Value> {
     }
 }
 
+/// Returns true for an object that is marked for deletion.
+#[must_use]
+pub fn is_terminating(value: &[u8]) -> bool {
+    parse(value).is_some_and(|object| !object["metadata"]["deletionTimestamp"].is_null())
+}
+
+/// Returns true if [`Decoder`] hides the values of this result of [`parse`].
+#[must_use]
+pub fn is_secret(object: &Value) -> bool {
+    object["kind"] == "Secret"
+}
+
 /// Returns the name of the key with which the API server has encrypted a value.
-pub(crate) fn encryption_key(value: &[u8]) -> Option<String> {
+#[must_use]
+pub fn encryption_key(value: &[u8]) -> Option<String> {
     let mut parts = value.strip_prefix(ENCRYPTED)?.splitn(4, |byte| *byte == b':');
     let [provider, version, name, data] = [(); 4].map(|()| parts.next().unwrap_or_default());
     Some(match (provider, version, kms_key_id(data)) {
@@ -52,7 +69,8 @@ pub(crate) fn encryption_key(value: &[u8]) -> Option<String> {
 
 /// Returns true if the API server can decrypt a value only under the key at which it has written it. These providers
 /// authenticate the name of the key.
-pub(crate) fn is_bound_to_its_key(value: &[u8]) -> bool {
+#[must_use]
+pub fn is_bound_to_its_key(value: &[u8]) -> bool {
     let rest = value.strip_prefix(ENCRYPTED).unwrap_or_default();
     rest.starts_with(b"aesgcm:") || rest.starts_with(b"kms:")
 }
@@ -63,25 +81,28 @@ fn kms_key_id(message: &[u8]) -> Option<&[u8]> {
 }
 
 /// Converts objects to YAML.
-pub(crate) struct Decoder {
+#[derive(Debug)]
+pub struct Decoder {
     show_secrets: bool,
     /// Equal hidden values have the same number, so that changes remain visible.
     hidden: HashMap<String, usize>,
 }
 
 impl Decoder {
-    pub(crate) fn new(show_secrets: bool) -> Decoder {
+    /// Creates a decoder, which hides the values in secrets unless `show_secrets` is set.
+    #[must_use]
+    pub fn new(show_secrets: bool) -> Decoder {
         Decoder { show_secrets, hidden: HashMap::new() }
     }
 
     /// Returns `None` unless the value is an object.
-    pub(crate) fn decode(&mut self, value: &[u8]) -> Option<String> {
+    pub fn decode(&mut self, value: &[u8]) -> Option<String> {
         let mut object = parse(value)?;
         // kubectl omits these too.
         if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
             metadata.remove("managedFields");
         }
-        if object["kind"] == "Secret" && !self.show_secrets {
+        if is_secret(&object) && !self.show_secrets {
             for (name, value) in object.as_object_mut()? {
                 if name == "metadata" {
                     self.hide_in_metadata(value);
@@ -181,12 +202,13 @@ fn object(envelope: Wire<'_>) -> Option<Value> {
 
 /// Returns the line of the table with the fields of a kind.
 fn schema_of(version: &str, kind: &str) -> Option<&'static str> {
-    let kinds = KINDS.iter().find_map(|line| line.strip_prefix(version)?.strip_prefix(' '))?;
+    let kinds =
+        TABLE.kinds.iter().find_map(|line| line.strip_prefix(version)?.strip_prefix(' '))?;
     schema_at(kinds.split(' ').find_map(|word| word.strip_prefix(kind)?.strip_prefix(':'))?)
 }
 
 fn schema_at(line: &str) -> Option<&'static str> {
-    MESSAGES.get(line.parse::<usize>().ok()?).copied()
+    TABLE.messages.get(line.parse::<usize>().ok()?).copied()
 }
 
 /// Decodes a message. Fields that are not in `schema` have their number as the name.

@@ -8,7 +8,9 @@ use std::io::BufRead;
 /// The size up to which an incomplete value is parsed again after each line. A larger one must first double.
 const SMALL_VALUE_BYTES: usize = 1 << 10;
 
-pub(super) struct Values<R> {
+/// An iterator over the top-level JSON values of an input.
+#[derive(Debug)]
+pub struct Values<R> {
     input: R,
     /// Whole lines. Only the last line of the input can lack its end.
     text: Vec<u8>,
@@ -20,7 +22,8 @@ pub(super) struct Values<R> {
 }
 
 impl<R: BufRead> Values<R> {
-    pub(super) fn new(input: R) -> Self {
+    /// Starts at the first line of `input`.
+    pub fn new(input: R) -> Self {
         Self { input, text: Vec::new(), start: 0, line: 1, has_ended: false }
     }
 
@@ -76,7 +79,8 @@ impl<R: BufRead> Iterator for Values<R> {
 }
 
 /// Returns the message for a syntax error without its line and column, because the caller adds the line.
-pub(super) fn without_position(error: &serde_json::Error) -> String {
+#[must_use]
+pub fn without_position(error: &serde_json::Error) -> String {
     let text = error.to_string();
     let text = text.rsplit_once(" at line ").map_or(&*text, |(text, _)| text);
     match text {

@@ -9,14 +9,13 @@
 //! An edit can remove these fields, or decode the texts. So only lines as `export` writes them are certain. Any other
 //! format is a guess, which all objects of the input must confirm.
 
-use crate::{Call, Exit};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
 
 /// The state of one input.
-#[derive(Default)]
-pub(super) struct Parser {
+#[derive(Debug, Default)]
+pub struct Parser {
     /// The format of `--format`, or else that of the first object.
     format: Option<Format>,
     is_chosen: bool,
@@ -29,26 +28,30 @@ pub(super) struct Parser {
 }
 
 impl Parser {
-    pub(super) fn of_flags(call: &Call) -> Result<Self, Exit> {
-        let format = match call.optional_text("format")? {
-            None => None,
-            Some("export") => Some(Format::Export),
-            Some("etcdctl") => Some(Format::Etcdctl),
-            Some("consul") => Some(Format::Consul),
-            Some(_) => {
-                return Err(Exit::bad_flag_value("--format must be export, etcdctl or consul"));
-            }
+    /// Returns a parser for the format with this name, or `None` if there is no such format. The default parser finds out
+    /// the format itself.
+    #[must_use]
+    pub fn for_format(name: &str) -> Option<Self> {
+        let format = match name {
+            "export" => Format::Export,
+            "etcdctl" => Format::Etcdctl,
+            "consul" => Format::Consul,
+            _ => return None,
         };
-        Ok(Self { format, is_chosen: format.is_some(), ..Self::default() })
+        Some(Self { format: Some(format), is_chosen: true, ..Self::default() })
     }
 
     /// Returns true if the keys so far may be written before the input ends.
-    pub(super) fn is_certain(&self) -> bool {
+    #[must_use]
+    pub fn is_certain(&self) -> bool {
         self.is_chosen || (self.is_confirmed && !self.is_guessed)
     }
 
-    /// Fails if the complete input could also have another format.
-    pub(super) fn finish(&self) -> Result<(), String> {
+    /// Ends the input.
+    ///
+    /// # Errors
+    /// If the complete input could also have another format.
+    pub fn finish(&self) -> Result<(), String> {
         if self.is_confirmed || !self.is_doubtful {
             return Ok(());
         }
@@ -56,7 +59,7 @@ impl Parser {
     }
 
     /// Returns the keys and values of an object, of a list of objects, or of the whole response to `get -w json`.
-    pub(super) fn pairs(&mut self, value: Value, is_in_list: bool) -> Vec<Pair> {
+    pub fn pairs(&mut self, value: Value, is_in_list: bool) -> Vec<Pair> {
         match value {
             Value::Array(items) => {
                 // `--keys-only` omits all values. So if one key of a list has a value, the omitted values are empty.
@@ -133,7 +136,7 @@ impl Parser {
     }
 }
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Format {
     Export,
     Etcdctl,
@@ -188,18 +191,20 @@ impl Format {
 
 /// A key of the input.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Entry {
+pub struct Entry {
+    /// The name.
     pub key: Vec<u8>,
     /// `None` if the value is either empty or was omitted by `get --keys-only`. The key is then set to the empty value,
     /// unless that would erase another value.
     pub value: Option<Vec<u8>>,
     /// 0 if the key had no lease.
     pub lease: i64,
+    /// Whether the key is from `consul kv export`.
     pub is_of_consul: bool,
 }
 
 /// A key and its value, or the reason why they cannot be read.
-pub(super) type Pair = Result<Entry, String>;
+pub type Pair = Result<Entry, String>;
 
 type Object = Map<String, Value>;
 
