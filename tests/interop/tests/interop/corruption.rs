@@ -281,7 +281,8 @@ fn get(member: &Server, path: &str) -> Option<(u16, String)> {
 }
 
 async fn wait_for_page(member: &Server, path: &str, text: &str) {
-    let deadline = Instant::now() + TIMEOUT;
+    // A member that has just confirmed its state with another one compares it again only after a minute.
+    let deadline = Instant::now() + Duration::from_secs(60) + TIMEOUT;
     while !get(member, path).is_some_and(|(_, page)| page.contains(text)) {
         assert!(Instant::now() < deadline, "no {text:?}: {}", member.log());
         tokio::time::sleep(Duration::from_millis(20)).await;
