@@ -66,6 +66,7 @@ static GRPC_PROXY: Command = Command::group(
             Flag::text("cert-file", "identify secure connections to the proxy using this TLS certificate file"),
             Flag::text("key-file", "identify secure connections to the proxy using this TLS key file"),
             Flag::text("trusted-ca-file", "require client certificates, and verify them using this CA bundle"),
+            Flag::switch("allow-clients-without-cert", "with --cert, serve other machines without --trusted-ca-file; only the cluster's users and roles then protect the keys"),
             Flag::text("advertise-client-url", "address of this proxy in the member list for clients; if empty, clients receive the cluster's member list")
                 .default("127.0.0.1:23790"),
             Flag::switch("auto-tls", "proxy TLS using generated certificates"),

@@ -72,6 +72,8 @@ async fn run(cli: &mut Call) -> Result<(), Exit> {
     };
     let address = cli.text("listen-addr");
     let listener = listen(&Endpoint::Tcp(address.to_owned()), security).await?;
+    let bound_address = listener.local_address().map_err(|error| Exit::from_error(&error))?;
+    tls::check_clients_are_verified(cli, &bound_address)?;
     let registry = Arc::new(Registry::new(cli.text("advertise-client-url")));
     // The ports are open, so clients that find the proxy in the registry can connect.
     if let Some((prefix, seconds)) = registry_flags {

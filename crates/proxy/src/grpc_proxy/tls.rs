@@ -2,6 +2,7 @@
 
 use cli::{Call, Exit};
 use net::{Acceptor, PortKind, Security, TlsOptions, Version};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -83,6 +84,28 @@ pub(super) fn client_security(call: &Call) -> Result<Security, Exit> {
         return Ok(Security::Tls(Arc::new(acceptor)));
     }
     Ok(Security::Plain)
+}
+
+/// Rejects a proxy that would let unverified clients on other machines use its certificate for members: they would
+/// bypass the members' check of certificates. `bound_address` is that of the open port, so it has no host name.
+pub(super) fn check_clients_are_verified(call: &Call, bound_address: &str) -> Result<(), Exit> {
+    let is_local = bound_address
+        .parse()
+        .is_ok_and(|address: SocketAddr| address.ip().to_canonical().is_loopback());
+    let verifies_clients = !call.text("trusted-ca-file").is_empty();
+    if call.text("cert").is_empty()
+        || is_local
+        || verifies_clients
+        || call.switch("allow-clients-without-cert")
+    {
+        return Ok(());
+    }
+    Err(Exit::error(format!(
+        "--cert would give everyone who reaches {} access to the members: add --trusted-ca-file with \
+         --cert-file and --key-file, or use a loopback address in --listen-addr; if the cluster requires a login, or \
+         a firewall protects the proxy, add --allow-clients-without-cert",
+        call.text("listen-addr")
+    )))
 }
 
 /// Parses a flag with a TLS version. Returns `None` if its value is empty.

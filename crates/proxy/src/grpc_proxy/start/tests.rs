@@ -182,6 +182,41 @@ fn the_certificate_for_members_must_not_name_a_user() {
     }
 }
 
+#[test]
+fn a_proxy_that_would_share_its_certificate_with_other_machines_does_not_start() {
+    let (folder, ca) = (tempfile::tempdir().expect("a temporary folder"), Authority::new("ca"));
+    let (cert, key) = ca.sign("", &[]).write(folder.path(), "client");
+    let [cert, key] = [cert, key].map(|path| path.display().to_string());
+    let member = free_address().to_string();
+    let error = error_with_addresses(&member, "0.0.0.0:0", &["--cert", &cert, "--key", &key]);
+    assert!(error.contains("--cert would give everyone who reaches 0.0.0.0:"), "{error}");
+}
+
+#[test]
+fn only_unverified_clients_on_other_machines_are_kept_from_the_certificate() {
+    fn check(call: &mut Call) -> Result<(), Exit> {
+        tls::check_clients_are_verified(call, call.text("listen-addr"))
+    }
+    static START: Command = Command { run: Some(check), ..*GRPC_PROXY.commands[0] };
+    static ROOT: Command = Command::group("", "", &[&START]);
+    for (flags, is_accepted) in [
+        ("--listen-addr=10.0.0.9:1 --cert=a", false),
+        ("--listen-addr=[::]:1 --cert=a", false),
+        ("--listen-addr=10.0.0.9:1 --cert=a --cert-file=b --key-file=c", false),
+        ("--listen-addr=10.0.0.9:1 --cert=a --trusted-ca-file=ca", true),
+        ("--listen-addr=10.0.0.9:1 --cert=a --allow-clients-without-cert", true),
+        ("--listen-addr=10.0.0.9:1 --cacert=ca", true),
+        ("--listen-addr=127.0.0.1:1 --cert=a", true),
+        ("--listen-addr=[::1]:1 --cert=a", true),
+        ("--listen-addr=[::ffff:127.0.0.1]:1 --cert=a", true),
+    ] {
+        let words = format!("start {flags}").split(' ').map(Vec::from).collect();
+        let command_line = CommandLine { program: "quorate".to_owned(), words, env: Vec::new() };
+        let program = Program { name: "quorate", etcd_name: "etcd", root: &ROOT };
+        assert_eq!(program.run(command_line, Io::of_process()) == 0, is_accepted, "{flags}");
+    }
+}
+
 /// Runs the proxy with `server` as its member, and returns its error. The listen port is in use, so the proxy fails
 /// there if it accepts all flags.
 fn error_with_used_port(server: &FakeServer, flags: &[&str]) -> String {
