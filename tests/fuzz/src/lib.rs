@@ -13,6 +13,7 @@ mod backend_files;
 mod backups;
 mod bolt_files;
 mod certificates;
+mod console_calls;
 mod greetings;
 mod http2_clients;
 mod input;
@@ -28,7 +29,7 @@ mod wal_files;
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 16] = [
+pub const TARGETS: [(&str, Target); 18] = [
     ("backup", backups::run),
     ("wal", wal_files::run),
     ("snap", snap_files::run),
@@ -40,6 +41,8 @@ pub const TARGETS: [(&str, Target); 16] = [
     ("backend", backend_files::run),
     ("bolt", bolt_files::run),
     ("certificates", certificates::run),
+    ("console-file", console_calls::file),
+    ("console-value", console_calls::value),
     ("rule", rules::run),
     ("v2-store", v2_stores::run),
     ("http2-frames", http2_clients::frames),

@@ -166,7 +166,8 @@ impl ConsolePort {
         if let Some(name) = path.strip_prefix(console::calls::PATH) {
             let caller = &caller.with_metadata(&head.headers);
             let calls = OwnCalls { grpc: &self.grpc, caller, tls: &self.tls };
-            return Ok(gateway::json_response(calls.respond(name, body).await));
+            let len = gateway::content_length(&head.headers);
+            return Ok(gateway::json_response(calls.respond(name, len, body).await));
         }
         let request = Request::from_parts(head, body);
         let mut response = gateway::handle(&self.grpc, &caller, &path, request).await;

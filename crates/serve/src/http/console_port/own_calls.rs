@@ -25,14 +25,29 @@ pub(super) struct OwnCalls<'a> {
 }
 
 impl OwnCalls<'_> {
-    pub(super) async fn respond(&self, name: &str, body: Body) -> Result<String, Status> {
+    /// Responds to the call `name`. `len` is the length of the body, if the client has announced it.
+    pub(super) async fn respond(
+        &self,
+        name: &str,
+        len: Option<u64>,
+        body: Body,
+    ) -> Result<String, Status> {
         self.caller.authenticated_user(self.grpc.resources.server()).await?;
         let too_large = |_| {
             let mebibytes = REQUEST_BYTES_MAX >> 20;
             Self::invalid(format!("the console reads at most {mebibytes} MiB: use quoratectl"))
         };
-        let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await.map_err(too_large)?;
-        Ok(console::calls::respond(self, name, &body.to_bytes()).await?.to_string())
+        let receive = async {
+            let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await.map_err(too_large)?;
+            Ok(body.to_bytes())
+        };
+        let len_max = len.unwrap_or(u64::MAX).min(REQUEST_BYTES_MAX as u64);
+        let budget = self.grpc.resources.budget();
+        let (body, mut share) = budget.receive(&self.caller.connection, len_max, receive).await?;
+        if let Some(share) = &mut share {
+            share.shrink_to(body.len() as u64);
+        }
+        Ok(console::calls::respond(self, name, &body).await?.to_string())
     }
 }
 

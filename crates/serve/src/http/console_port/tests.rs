@@ -5,6 +5,7 @@ use super::*;
 use crate::testing::Member;
 use api::etcdserverpb::{StatusRequest, StatusResponse};
 use client::Tls;
+use futures_util::FutureExt as _;
 use http_body_util::BodyExt as _;
 use net::Address;
 use server::config::AuthConfig;
@@ -40,6 +41,26 @@ const CALL: &str = "POST /v3/kv/range";
 /// The header fields that the console's own script sends with each call.
 const CONSOLE_HEADERS: &str = "host: localhost:1\norigin: http://localhost:1\n\
                                sec-fetch-site: same-origin\nx-quorate-console: 1";
+
+#[tokio::test]
+async fn only_a_call_that_may_be_large_waits_for_memory() {
+    let member = Member::start().await;
+    let port = port(&member, "http://127.0.0.1:1", &ConsoleSettings::default());
+    let (budget, caller) = (member.grpc.resources.budget(), Caller::default());
+    for (length, must_wait) in
+        [("content-length: 14", false), ("content-length: 1000000", true), ("", true)]
+    {
+        let all_memory = budget.reserve_request(&caller.connection, 1 << 40).unwrap();
+        let fields = format!("{CONSOLE_HEADERS}\n{length}");
+        let mut call = Box::pin(send(&port, "POST /v3/console/describe", &fields));
+        assert_eq!(call.as_mut().now_or_never().is_none(), must_wait, "{length}");
+        drop(all_memory);
+        if must_wait {
+            assert!(call.await.1.contains("values: specify a list"), "{length}");
+        }
+    }
+    member.server.stop().await;
+}
 
 /// A page of another site must not be able to call the API through the user's browser. With DNS rebinding, such a site
 /// lets its own name resolve to this server, so the port rejects unknown host names with 421 (Misdirected Request).

@@ -132,11 +132,7 @@ async fn call_method(
     let remote = request.extensions().get::<Remote>().cloned();
     let replies = deadline.limit(async {
         let has_one_message = !grpc_method.has_request_stream();
-        let len = request
-            .headers()
-            .get(header::CONTENT_LENGTH)
-            .and_then(|len| len.to_str().ok()?.parse().ok());
-        let len = len.unwrap_or(0).min(2 * max as u64);
+        let len = content_length(request.headers()).unwrap_or(0).min(2 * max as u64);
         let requests = request::messages(method, has_one_message, max, request.into_body());
         let requests = grpc.resources.budget().receive(&caller.connection, len, requests).await;
         // The call has not started yet, so even a streaming method returns this error in the unary format.
@@ -162,6 +158,11 @@ async fn call_method(
         Ok(Err(response)) => response,
         Err(exceeded) => response_for_error(&exceeded),
     }
+}
+
+/// Returns the length of the body that a request announces.
+pub(super) fn content_length(headers: &HeaderMap) -> Option<u64> {
+    headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
 fn json(status: StatusCode, body: Body) -> Response {
