@@ -31,7 +31,7 @@ use crate::segment::{HEAD_BYTES, HeadState, Name, StoreFile, remove_unused};
 use crate::shared::{Shared, Slot};
 use crate::store::{Resume, Store};
 use crate::{Buckets, Error, Options, Reader, Result, Revision};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -335,7 +335,9 @@ fn read_tail(fs: &dyn Fs, segment: StoreFile, head: HeadState) -> Result<Option<
     // The offset at which an unfinished commit with several frames starts in this segment. It is reset to `None` when
     // the last frame of that commit is read.
     let mut commit_start = (head == HeadState::WithinCommit).then_some(HEAD_BYTES as u64);
-    let mut durable = HEAD_BYTES as u64;
+    // The offsets of the frames that no later frame declares as durable. The declared offset itself is unchecked input,
+    // and could lie within a frame.
+    let mut unsynced = VecDeque::new();
     let offset = loop {
         let offset = scan.offset();
         match scan.next()? {
@@ -355,7 +357,10 @@ fn read_tail(fs: &dyn Fs, segment: StoreFile, head: HeadState) -> Result<Option<
                 }
                 add_frame(&mut builder, &segment, &frame)?;
                 apply(&mut buckets, &frame);
-                durable = durable.max(frame.durable.into());
+                unsynced.push_back(offset);
+                while unsynced.get(1).is_some_and(|end| *end <= frame.durable.into()) {
+                    unsynced.pop_front();
+                }
                 (position, frames) = (frame.position, frames + 1);
             }
             ScanResult::End => {
@@ -400,7 +405,7 @@ fn read_tail(fs: &dyn Fs, segment: StoreFile, head: HeadState) -> Result<Option<
         truncate_torn(fs, &segment, offset)?;
     }
     // The store continues from data that may exist only in the page cache, so it must become durable.
-    write_again(&segment, durable..offset)?;
+    write_again(&segment, unsynced[0]..offset)?;
     segment.file.sync_data()?;
     let footer = builder.finish(position, offset);
     segment.set_frames_end(offset);
