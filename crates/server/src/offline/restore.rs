@@ -229,7 +229,8 @@ fn check_file(
         // Compat: the text starts like etcdutl's.
         return invalid(format!(
             "snapshot missing hash but --skip-hash-check=false: {} ends before its hash, or is a copy of \
-             a database; --skip-hash-check restores it without this check",
+             a database; use a complete snapshot if you have one, and otherwise --skip-hash-check restores it \
+             without this check",
             path.display()
         ));
     }
