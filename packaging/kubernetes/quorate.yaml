@@ -1,5 +1,5 @@
 # Generated from the chart, for the namespace `default`:
-# helm template quorate quorate --no-hooks --kube-version=1.27
+# helm template quorate quorate --no-hooks --kube-version=1.30
 ---
 # Source: quorate/templates/services.yaml
 apiVersion: policy/v1
@@ -241,3 +241,75 @@ spec:
         resources:
           requests:
             storage: 8Gi
+
+---
+# Source: quorate/templates/upgrade-guard.yaml
+# Pauses an upgrade while a member is not ready. It needs rights for the whole cluster; upgradeGuard=none omits it.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: quorate.default.upgrade-guard
+  labels:
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: "quorate-0.4.0"
+spec:
+  failurePolicy: Ignore
+  paramKind:
+    apiVersion: apps/v1
+    kind: StatefulSet
+  matchConstraints:
+    namespaceSelector:
+      matchLabels:
+        kubernetes.io/metadata.name: "default"
+    objectSelector:
+      matchLabels:
+        app.kubernetes.io/name: quorate
+        app.kubernetes.io/instance: quorate
+        app.kubernetes.io/component: member
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        resources: [pods]
+        operations: [DELETE]
+  variables:
+    - name: index
+      expression: int(oldObject.metadata.labels['apps.kubernetes.io/pod-index']) - params.spec.?ordinals.?start.orValue(0)
+    - name: remains
+      expression: >-
+        !has(params.metadata.deletionTimestamp) && variables.index >= 0 && variables.index < params.spec.replicas
+    - name: isReady
+      expression: >-
+        !has(oldObject.metadata.deletionTimestamp) &&
+        oldObject.status.?conditions.orValue([]).exists(c, c.type == 'Ready' && c.status == 'True')
+    # The controller deletes the first pod before it writes the new revision into the status.
+    - name: isOutdated
+      expression: >-
+        params.metadata.generation != params.status.observedGeneration ||
+        oldObject.metadata.labels['controller-revision-hash'] != params.status.updateRevision
+  validations:
+    - expression: >-
+        !(variables.remains && variables.isReady && variables.isOutdated) ||
+        params.status.?readyReplicas.orValue(0) >= params.spec.replicas
+      message: the upgrade waits for a member that is not ready; repair or delete the pod of that member
+---
+# Source: quorate/templates/upgrade-guard.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: quorate.default.upgrade-guard
+  labels:
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: "quorate-0.4.0"
+spec:
+  policyName: quorate.default.upgrade-guard
+  validationActions: [Deny]
+  paramRef:
+    name: quorate
+    namespace: default
+    parameterNotFoundAction: Allow

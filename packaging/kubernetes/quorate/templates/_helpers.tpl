@@ -187,3 +187,12 @@ volumes:
 {{- if and (eq .type "Ready") (eq .status "True") (not $.metadata.deletionTimestamp) }}true{{ end }}
 {{- end }}
 {{- end }}
+
+{{/* Not empty if the rendering can look up objects. A cluster returns a list even for a namespace that does not exist.
+     Without a cluster, there is no list. */}}
+{{- define "quorate.seesCluster" -}}
+{{- $set := include "quorate.lookup" (list . "apps/v1" "StatefulSet" (include "quorate.name" .)) | fromJson }}
+{{- if $set }}true
+{{- else if include "quorate.lookup" (list . "v1" "PersistentVolumeClaim" "") | fromJson }}true
+{{- end }}
+{{- end }}

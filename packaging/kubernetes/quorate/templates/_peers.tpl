@@ -17,14 +17,13 @@
 {{- $claims := dig "spec" "volumeClaimTemplates" list $set }}
 {{- $key := "none" }}
 {{- if not $set }}
-  {{- /* A cluster returns a list even for a namespace that does not exist. Without a cluster, there is no list. */}}
   {{- $list := include "quorate.lookup" (list . "v1" "PersistentVolumeClaim" "") | fromJson }}
   {{- range $list.items }}
     {{- if regexMatch (printf "^data-%s-[0-9]+$" (regexQuoteMeta $name)) .metadata.name }}
       {{- $claims = append $claims . }}
     {{- end }}
   {{- end }}
-  {{- if not $list }}
+  {{- if not (include "quorate.seesCluster" .) }}
     {{- $key = "<unknown>" }}
   {{- else if not $claims }}
     {{- $key = "<new>" }}

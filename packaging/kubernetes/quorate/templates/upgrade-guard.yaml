@@ -6,9 +6,13 @@
 {{- if and (eq $guard "policy") (not $hasPolicies) }}
 {{- fail "upgradeGuard=policy requires Kubernetes 1.30 or later: use upgradeGuard=auto" }}
 {{- end }}
+{{- /* Without a view of the cluster, as with `helm template`, the pods cannot be checked here. */}}
+{{- if and (eq $guard "auto") $hasPolicies (not (include "quorate.seesCluster" .)) }}
+{{- $guard = "policy" }}
+{{- end }}
 {{- if eq $guard "policy" }}
 {{- $policy := printf "%s.%s.upgrade-guard" $name .Release.Namespace }}
-# Pauses an upgrade while a member is not ready. It needs rights for the whole cluster.
+# Pauses an upgrade while a member is not ready. It needs rights for the whole cluster; upgradeGuard=none omits it.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

@@ -11,7 +11,7 @@ mod peer_key;
 mod pods;
 mod schemas;
 
-use chart::{NAME, NAMESPACE, helm, object, objects, render, root, tools};
+use chart::{CopiedChart, NAME, NAMESPACE, helm, object, objects, render, root, tools};
 use client::{Client, Config};
 use net::{Address, Dialer, TlsOptions};
 use pods::Release;
@@ -82,16 +82,33 @@ fn the_chart_is_valid() {
     }
 }
 
-/// `helm template` knows neither the version of the cluster nor the rights of the user.
 #[test]
-fn rendered_objects_need_only_a_namespace_of_the_oldest_release() {
+fn without_the_guard_rendered_objects_need_only_a_namespace_of_the_oldest_release() {
     let Some(tools) = tools() else { return };
-    for object in objects(&tools, &render(&tools, &[], &[])) {
+    for object in objects(&tools, &render(&tools, &["upgradeGuard=none"], &[])) {
         assert_eq!(object["metadata"]["namespace"], NAMESPACE, "{object}");
         assert_eq!(faults(&tools, RELEASES[0], &object), [""; 0]);
     }
-    let guarded = objects(&tools, &render(&tools, &["upgradeGuard=policy"], &[]));
-    object(&guarded, "ValidatingAdmissionPolicy", "quorate.default.upgrade-guard");
+}
+
+#[test]
+fn a_policy_guards_upgrades_if_the_rendering_cannot_check_the_pods() {
+    let Some(chart) = CopiedChart::new() else { return };
+    let no_cluster = json!({});
+    let empty_namespace = json!({"PersistentVolumeClaim": {"": {"items": []}}});
+    let installed = json!({"StatefulSet": {NAME: {"spec": {}}}});
+    for (cluster, flag, has_policy) in [
+        (&no_cluster, "--kube-version=1.30", true),
+        (&no_cluster, "--kube-version=1.29", false),
+        (&no_cluster, "--set=upgradeGuard=none", false),
+        (&empty_namespace, "--kube-version=1.30", false),
+        (&installed, "--kube-version=1.30", false),
+        (&installed, "--set=upgradeGuard=policy", true),
+    ] {
+        let objects = chart.render(NAME, &json!({"global": cluster}).to_string(), &[flag]).unwrap();
+        let policy = objects.iter().find(|object| object["kind"] == "ValidatingAdmissionPolicy");
+        assert_eq!(policy.is_some(), has_policy, "{cluster} {flag}");
+    }
 }
 
 #[test]
@@ -268,11 +285,11 @@ fn the_plain_manifests_are_those_of_the_chart() {
     let all: Vec<&str> = ALL.into_iter().filter(|value| !value.contains("extraArgs")).collect();
     for (file, values) in [("quorate.yaml", &[][..]), ("quorate-all.yaml", &all)] {
         let path = root().join("packaging/kubernetes").join(file);
-        let manifests = render(&tools, values, &["--no-hooks", "--kube-version=1.27"]);
+        let manifests = render(&tools, values, &["--no-hooks", "--kube-version=1.30"]);
         let set: String = values.iter().map(|value| format!(" --set {value}")).collect();
         let comment = format!(
             "# Generated from the chart, for the namespace `{NAMESPACE}`:\n\
-             # helm template {NAME} quorate --no-hooks --kube-version=1.27{set}\n"
+             # helm template {NAME} quorate --no-hooks --kube-version=1.30{set}\n"
         );
         let manifests = comment + &manifests;
         if std::env::var_os("QUORATE_REWRITE").is_some() {

@@ -126,7 +126,7 @@ async fn rendered_manifests_are_applied_repeatedly() {
     let Some(cluster) = Cluster::start().await else { return };
     let apply = async |values: &str| {
         let render = "helm template quorate packaging/kubernetes/quorate --set backup.enabled=true";
-        cluster.run(&format!("{render},upgradeGuard=policy,{values} | kubectl apply -f -")).await;
+        cluster.run(&format!("{render},{values} | kubectl apply -f -")).await;
     };
     apply("replicaCount=3").await;
     cluster.wait_for_ready_pods(3).await;
