@@ -6,7 +6,7 @@
 /// - `$STATE` is a folder that is kept as long as the inputs are the same.
 /// - `$BIN` has the programs of the builds.
 /// - `$FILES` has the files of the release, and `$ARCH` is the name of this machine's processor in them.
-/// - `$PREVIOUS` has the program and the Debian package of the previous release.
+/// - `$PREVIOUS` has the program, the Debian package and the image of the previous release.
 #[derive(Default)]
 pub struct Step {
     pub name: String,

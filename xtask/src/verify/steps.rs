@@ -355,6 +355,7 @@ fn deployments(scale: f64) -> Vec<Step> {
         Step::long("real-node", "in real pods, upgrades, scaling, a lost volume and a restore lose no write")
             .reading_files()
             .require(ROOT)
+            .require(PREVIOUS_RELEASE)
             .build(HOST_TOOLS)
             .run(on_node("on-real-node", "quorate-real-node")),
         Step::new("bitnami", "the chart takes over etcd with Bitnami's layout, returns it, and loses no write")
