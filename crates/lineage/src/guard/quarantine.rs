@@ -131,6 +131,13 @@ impl Guard {
                     now < contact.received_at + self.election_timeout * QUORUM_TIMEOUTS
                 })
             };
+            // A learner never forgets its leader, so only a voter shows that the cluster works without this member.
+            let has_leader = |peer: &Greeting| {
+                peer.lead != 0 && peer.voters.contains(&peer.from) && is_present(&peer.from)
+            };
+            if !self.record.has_forgotten && self.reports().any(has_leader) {
+                return true;
+            }
             let name = |id| match cluster.member(id) {
                 Some(member) => format!("{} ({id:x})", member.name),
                 None => format_id(id),

@@ -3,6 +3,8 @@
 use super::*;
 use member::Member;
 use std::sync::atomic::{AtomicU64, Ordering};
+use testkit::Logs;
+use tracing::Level;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -271,5 +273,20 @@ fn an_old_copy_that_no_peer_reaches_only_waits() {
     for seconds in 0..10 {
         assert!(!request(&mut old, &mut members[0], false, seconds));
         assert_eq!((exit(&mut old), considers_vote(&mut old, 3, 20)), (None, false));
+    }
+}
+
+#[test]
+fn a_lagging_member_advises_no_recovery_while_a_voter_has_a_leader() {
+    for (peer_lead, expected_errors) in [(1, 0), (0, 1)] {
+        let [_, mut lagging, mut peer] = founded("x");
+        lagging.set_log(log(2, 10, 0));
+        peer.set_log(log(2, 20, peer_lead));
+        assert!(meet(&mut lagging, &mut peer, 10));
+        let logs = Logs::record("quorate_lineage");
+        lagging.poll(&cluster(), SECOND * 10);
+        let errors = logs.take(Level::ERROR);
+        assert_eq!(errors.len(), expected_errors, "{errors:?}");
+        assert!(errors.iter().all(|error| error.contains("--force-new-cluster")), "{errors:?}");
     }
 }
