@@ -60,17 +60,21 @@ pub(crate) fn tool(member: &Server) -> Client {
 
 /// Waits until the cluster consists of these members, and all of them are voters.
 pub(crate) async fn wait_for_voters(members: &[Server]) {
-    let (client, deadline) = (client(members), Instant::now() + TIMEOUT);
-    loop {
-        let listed = client.members().await.map(|list| list.members);
-        if let Ok(listed) = &listed
-            && listed.len() == members.len()
-            && listed.iter().all(|member| !member.is_learner && !member.name.is_empty())
-        {
-            return;
+    let deadline = Instant::now() + TIMEOUT;
+    // A learner rejects calls until it has applied its own promotion, so each member must confirm the list.
+    for server in members {
+        let client = client(std::slice::from_ref(server));
+        loop {
+            let listed = client.members().await.map(|list| list.members);
+            if let Ok(listed) = &listed
+                && listed.len() == members.len()
+                && listed.iter().all(|member| !member.is_learner && !member.name.is_empty())
+            {
+                break;
+            }
+            assert!(Instant::now() < deadline, "{listed:?}; {}", server.log());
+            sleep(POLL_PERIOD).await;
         }
-        assert!(Instant::now() < deadline, "{listed:?}; {}", members[members.len() - 1].log());
-        sleep(POLL_PERIOD).await;
     }
 }
 
