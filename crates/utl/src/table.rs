@@ -117,7 +117,7 @@ static SNAPSHOT: Command = Command::group(
             "<file>",
             "Prints hash, revision, number of keys and size",
         )
-        .details("It reads the whole file, and reports damage."),
+        .details("It reads the whole database, but does not check the hash at the end of the file. `quorateutl verify` does."),
     ],
 );
 

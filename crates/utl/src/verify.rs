@@ -8,7 +8,7 @@ use cli::{Call, Exit, path, size};
 use raftpb::Entry;
 use raftpb::wal::Snapshot;
 use server::Layout;
-use server::offline::{has_hash, hash_error, not_a_database};
+use server::offline::{HASH_BYTES, bytes_after_database, hash_error, not_a_database};
 use std::path::{Path, PathBuf};
 use vfs::OsFs;
 
@@ -33,8 +33,9 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
     // The consistent index of the database, if the database can be read.
     let mut index = None;
     // `report` prints the remedy, so the errors do not contain it.
+    let mut lacks_hash = false;
     let read = Database::open_without_remedy(call, &path).and_then(|mut database| {
-        check_hash(&path)?;
+        lacks_hash = path.is_file() && !check_hash(&path)?;
         status::read(&mut database)
     });
     let summary = read.map(|status| {
@@ -42,6 +43,11 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
         summarize(&status)
     });
     report(call, "database", summary)?;
+    if lacks_hash && index.is_some() {
+        call.io.print(
+            "values: not checked: the file has no hash; it is a copy of a database, or an incomplete snapshot\n",
+        )?;
+    }
     if path.is_dir() {
         let layout = Layout::new(&path, None);
         if layout.wal.is_dir() {
@@ -98,14 +104,19 @@ fn check_received(call: &Call, file: &Path) -> Result<String, FileError> {
     status::read(&mut database).map(|status| summarize(&status))
 }
 
-/// Checks a snapshot file against the SHA-256 hash at its end. A data directory, or a file without a hash, passes.
-fn check_hash(path: &Path) -> Result<(), FileError> {
-    if !path.is_file() || !has_hash(path).map_err(|error| read_error(&error))? {
-        return Ok(());
+/// Checks a snapshot file against the SHA-256 hash at its end. Returns false if it has none, like a copy of a database.
+fn check_hash(path: &Path) -> Result<bool, FileError> {
+    match bytes_after_database(path).map_err(|error| read_error(&error))? {
+        0 => return Ok(false),
+        HASH_BYTES => {}
+        _ => {
+            let text = format!("{} does not end with a whole hash", path.display());
+            return Err(damage(&text));
+        }
     }
     // `hash_error` hashes the whole file, and describes a mismatch. The closure ignores the progress.
     let mismatch = hash_error(path, &mut |_| ()).map_err(|error| read_error(&error))?;
-    mismatch.map_or(Ok(()), |text| Err(damage(&text)))
+    mismatch.map_or(Ok(true), |text| Err(damage(&text)))
 }
 
 /// Checks the whole log in `dir`, and reads the entries that the next start of the member reads. Returns a summary.

@@ -201,8 +201,9 @@ pub(super) static SNAPSHOT: Command = Command::group(
             .only_in_quorate()]),
         &Command::leaf(offline, "status", "<file>", "Prints hash, revision, number of items and size of a backup")
             .details(
-                "The command reads the whole file, and reports damage. As in etcdctl 3.5, the total includes old\n\
-                 revisions and internal items. `quorateutl snapshot status` counts only the current keys.",
+                "It does not check the hash at the end of the file; `quorateutl verify` does.\n\
+                 As in etcdctl 3.5, the total includes old revisions and internal items.\n\
+                 `quorateutl snapshot status` counts only the current keys.",
             )
             .removed_from_etcd(),
         &Command::leaf(

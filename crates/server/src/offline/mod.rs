@@ -31,7 +31,9 @@ pub use member::Version;
 pub use restore::restore_replayed;
 #[cfg(any(test, feature = "stages"))]
 pub(crate) use restore::write_member;
-pub use restore::{Restore, RestoredMember, has_hash, hash_error, restore};
+pub use restore::{
+    HASH_BYTES, Restore, RestoredMember, bytes_after_database, has_hash, hash_error, restore,
+};
 pub use salvage::{KeyLoss, Salvage, Salvaged, salvage};
 pub use stopped::StoppedMember;
 pub use unfinished::clean_up_on_signals;

@@ -68,7 +68,7 @@ pub(super) const REVISION_MAX: i64 = i64::MAX / 2;
 pub(super) const FIRST_TERM: u64 = 1;
 
 /// Size in bytes of the SHA-256 hash that follows the database in a snapshot file.
-const HASH_BYTES: usize = 32;
+pub const HASH_BYTES: usize = 32;
 /// The size of a database is a multiple of this number of bytes. So the size of a file shows whether it ends with a
 /// hash.
 const DATABASE_SIZE_UNIT: u64 = 512;
@@ -229,8 +229,8 @@ fn check_file(
         // Compat: the text starts like etcdutl's.
         return invalid(format!(
             "snapshot missing hash but --skip-hash-check=false: {} ends before its hash, or is a copy of \
-             a database; use a complete snapshot if you have one, and otherwise --skip-hash-check restores it \
-             without this check",
+             a database; use a complete snapshot if you have one; otherwise, `quorate restore --skip-hash-check` \
+             restores it without this check",
             path.display()
         ));
     }
@@ -243,8 +243,17 @@ fn check_file(
 /// # Errors
 /// [`Fatal::Disk`].
 pub fn has_hash(path: &Path) -> Result<bool, Fatal> {
+    Ok(bytes_after_database(path)? == HASH_BYTES)
+}
+
+/// Returns the number of bytes that follow the database in a file, judging by its size.
+///
+/// # Errors
+/// [`Fatal::Disk`].
+pub fn bytes_after_database(path: &Path) -> Result<usize, Fatal> {
     let file = OsFs.open(path, OpenMode::Read).map_err(Fatal::disk(path))?;
-    Ok(file.len().map_err(Fatal::disk(path))? % DATABASE_SIZE_UNIT == HASH_BYTES as u64)
+    let bytes = file.len().map_err(Fatal::disk(path))? % DATABASE_SIZE_UNIT;
+    Ok(usize::try_from(bytes).expect("it is below the unit"))
 }
 
 /// Verifies a snapshot file: hashes the whole database, and compares the result with the hash at the end of the file.

@@ -74,10 +74,21 @@ fn errors_name_the_file_and_a_remedy() {
         for command in ["snapshot status", "snapshot restore", "hashkv", "verify", "dump-db hash"] {
             let error = error_of(folder.path(), command, file);
             assert!(error.contains(file) && error.contains(remedy), "{command} {file}: {error}");
-            assert!(!error.contains("--skip-hash-check restores"), "{command} {file}: {error}");
+            assert!(!error.contains("restores it without this check"), "{command} {file}: {error}");
         }
     }
     assert!(!folder.path().join("default.etcd").exists(), "nothing is left");
+}
+
+#[test]
+fn a_snapshot_that_ends_within_its_hash_is_damaged() {
+    let folder = tempfile::tempdir().unwrap();
+    for hash_bytes in [1, 31] {
+        fs::write(folder.path().join("cut"), [image(), vec![7; hash_bytes]].concat()).unwrap();
+        let error = error_of(folder.path(), "verify", "cut");
+        assert!(error.contains("database: damaged: "), "{error}");
+        assert!(error.contains("cut does not end with a whole hash"), "{error}");
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@
 {{- $guard := .Values.upgradeGuard | default "auto" }}
 {{- $hasPolicies := semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}
 {{- if and (eq $guard "policy") (not $hasPolicies) }}
-{{- fail "upgradeGuard=policy requires Kubernetes 1.30 or later: use upgradeGuard=auto" }}
+{{- fail "upgradeGuard=policy requires Kubernetes 1.30 or later: use upgradeGuard=auto, with which only `helm upgrade` checks that all pods are ready" }}
 {{- end }}
 {{- /* Without a view of the cluster, as with `helm template`, the pods cannot be checked here. */}}
 {{- if and (eq $guard "auto") $hasPolicies (not (include "quorate.seesCluster" .)) }}
