@@ -211,7 +211,8 @@ impl Manual {
         let read =
             |page| std::fs::read_to_string(Path::new(ROOT).join(page)).expect("the page exists");
         let (page, recovery) = (read("docs/kubernetes.md"), read("docs/recovery.md"));
-        let (chart, _) = page.split_once("\n## kubeadm").expect("the chart is described first");
+        let chart = page.split("\n## ").find(|section| section.starts_with("Helm chart\n"));
+        let chart = chart.expect("the page has a section on the chart");
         let procedures = recovery.split("\n##").filter(|section| {
             section.lines().next().is_some_and(|heading| heading.ends_with(": the Helm chart"))
         });
