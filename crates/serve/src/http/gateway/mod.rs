@@ -103,7 +103,6 @@ async fn call_method(
     grpc: &GrpcService,
     caller: &Caller,
     path: &str,
-
     request: Request<Body>,
 ) -> Response {
     let is_post = request.method() == http::Method::POST;
@@ -132,8 +131,14 @@ async fn call_method(
     let remote = request.extensions().get::<Remote>().cloned();
     let replies = deadline.limit(async {
         let has_one_message = !grpc_method.has_request_stream();
-        let len = content_length(request.headers()).unwrap_or(0).min(2 * max as u64);
-        let requests = request::messages(method, has_one_message, max, request.into_body());
+        let announced_len = content_length(request.headers());
+        let mut reader = request::JsonReader::new(request.into_body(), request::json_max(max));
+        let len = match announced_len {
+            Some(len) => len,
+            None => reader.estimate_len().await,
+        };
+        let len = len.min(2 * max as u64);
+        let requests = request::messages(method, has_one_message, max, reader);
         let requests = grpc.resources.budget().receive(&caller.connection, len, requests).await;
         // The call has not started yet, so even a streaming method returns this error in the unary format.
         let (requests, share) = requests.map_err(|error| {
@@ -179,11 +184,15 @@ mod tests {
     use super::*;
     use crate::metrics::Metrics;
     use crate::testing::Member;
+    use bytes::Bytes;
+    use futures_util::StreamExt as _;
     use http::HeaderValue;
     use http_body_util::BodyExt as _;
     use server::config::AuthConfig;
     use server::{Config, Server};
     use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
 
     #[test]
     fn only_the_code_unauthenticated_sets_www_authenticate() {
@@ -280,6 +289,36 @@ mod tests {
         drop(text);
         assert_eq!(grpc.resources.budget().free(), free);
         server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_request_without_a_length_waits_for_memory_only_if_it_is_large() {
+        let member = Member::start().await;
+        let caller = Caller::default();
+        let unsent_parts = Arc::new(AtomicUsize::new(0));
+        let put = async |triples: usize| {
+            let text = format!(r#"{{"key":"YQ==","value":"{}"}}"#, "QUFB".repeat(triples));
+            let parts: Vec<_> =
+                text.as_bytes().chunks(10_000).map(Bytes::copy_from_slice).collect();
+            let unsent_parts = Arc::clone(&unsent_parts);
+            unsent_parts.store(parts.len(), Ordering::Relaxed);
+            let body = in_parts(stream::iter(parts).map(move |part| {
+                unsent_parts.fetch_sub(1, Ordering::Relaxed);
+                Ok::<_, Status>(part)
+            }));
+            let request = Request::post("/v3/kv/put").body(body).expect("a valid request");
+            handle(&member.grpc, &caller, "/v3/kv/put", request).await.status()
+        };
+        let budget = member.grpc.resources.budget();
+        let all_memory = budget.reserve_request(&caller.connection, 1 << 40).expect("a share");
+        assert_eq!(put(25_000).await, StatusCode::OK);
+
+        let mut large = std::pin::pin!(put(250_000));
+        assert!(tokio::time::timeout(Duration::from_millis(200), &mut large).await.is_err());
+        assert!(unsent_parts.load(Ordering::Relaxed) > 80, "the body was read without a share");
+        drop(all_memory);
+        assert_eq!(large.await, StatusCode::OK);
+        member.server.stop().await;
     }
 
     /// Some backup scripts send the request without a body, instead of `{}`.

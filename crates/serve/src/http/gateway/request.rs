@@ -2,6 +2,7 @@
 
 use super::message_types;
 use crate::body::Body;
+use crate::call::budget::REQUEST_WINDOW_BYTES;
 use crate::grpc::OVERHEAD_BYTES;
 use crate::grpc::handler::Messages;
 use api::schema::{Message, Method};
@@ -36,7 +37,7 @@ limits::limit! {
     const JSON_EXTRA_BYTES: usize = 1 << 20, random_min 1;
 }
 
-/// Returns the JSON values in `body` as encoded protobuf messages. As over gRPC, the size limit of a message is
+/// Returns the JSON values in `reader` as encoded protobuf messages. As over gRPC, the size limit of a message is
 /// `max_request_bytes` plus `OVERHEAD_BYTES`; the stream yields an error for a larger one. `has_one_message` is false
 /// for methods whose client sends a stream of messages. If the JSON of a message after the first is invalid or exceeds
 /// `json_max`, the stream ends without an error.
@@ -47,10 +48,9 @@ pub(super) async fn messages(
     method: &'static Method,
     has_one_message: bool,
     max_request_bytes: usize,
-    body: Body,
+    mut reader: JsonReader,
 ) -> Result<Messages, Status> {
     let [request_type, _] = message_types(method);
-    let mut reader = JsonReader::new(body, json_max(max_request_bytes));
     let first = match reader.next(request_type, has_one_message).await? {
         // Compat: an empty body means an empty message.
         None if has_one_message => Some(Vec::new()),
@@ -109,13 +109,16 @@ struct ValueScanner {
     has_started: bool,
     in_string: bool,
     is_escaped: bool,
+    is_complete: bool,
 }
 
 impl ValueScanner {
     /// Returns true if `text` contains the end of a JSON value. Does not validate the value. Between calls, the caller
     /// may only append to `text`.
     fn has_value(&mut self, text: &[u8]) -> bool {
-        while let Some(byte) = text.get(self.position) {
+        while !self.is_complete
+            && let Some(byte) = text.get(self.position)
+        {
             self.position += 1;
             let is_space = byte.is_ascii_whitespace();
             match byte {
@@ -126,22 +129,20 @@ impl ValueScanner {
                 b'{' | b'[' => self.open += 1,
                 b'}' | b']' => {
                     self.open = self.open.saturating_sub(1);
-                    if self.open == 0 {
-                        return true;
-                    }
+                    self.is_complete = self.open == 0;
                 }
                 // A value without brackets, such as a number, ends here. It is not a message, and is rejected later.
-                _ if is_space && self.has_started && self.open == 0 => return true,
+                _ if is_space && self.has_started && self.open == 0 => self.is_complete = true,
                 _ => {}
             }
             self.has_started |= !is_space;
         }
-        false
+        self.is_complete
     }
 }
 
 /// Reads a sequence of JSON values as messages.
-struct JsonReader {
+pub(super) struct JsonReader {
     body: Body,
     buffer: BytesMut,
     /// Maximum number of bytes in `buffer` while the end of the next value is missing.
@@ -154,9 +155,43 @@ struct JsonReader {
 }
 
 impl JsonReader {
-    fn new(body: Body, limit: usize) -> JsonReader {
+    pub(super) fn new(body: Body, limit: usize) -> JsonReader {
         let (buffer, scanner) = (BytesMut::new(), ValueScanner::default());
         JsonReader { body, buffer, limit, has_ended: false, is_interrupted: false, scanner }
+    }
+
+    /// Returns the memory that the next value needs, for a body that announces no length. A value that does not end
+    /// within the window of a request counts as the largest one.
+    pub(super) async fn estimate_len(&mut self) -> u64 {
+        let is_received = self.receive(REQUEST_WINDOW_BYTES as usize).await;
+        (if is_received { self.buffer.len() } else { self.limit }) as u64
+    }
+
+    /// Reads until the next value or the body ends. Returns false if `buffer` exceeds `limit` before that.
+    async fn receive(&mut self, limit: usize) -> bool {
+        loop {
+            self.skip_byte_order_mark();
+            if self.scanner.has_value(&self.buffer) || self.has_ended || self.is_interrupted {
+                return true;
+            }
+            if self.buffer.len() > limit {
+                return false;
+            }
+            match self.body.frame().await {
+                // Trailers are ignored.
+                Some(Ok(frame)) => {
+                    self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
+                }
+                Some(Err(error)) => {
+                    tracing::debug!(
+                        error = go::error_text(&*error),
+                        "the body of a JSON request ended early"
+                    );
+                    self.is_interrupted = true;
+                }
+                None => self.has_ended = true,
+            }
+        }
     }
 
     /// Removes the byte-order mark that some editors write before a text in UTF-8.
@@ -181,38 +216,21 @@ impl JsonReader {
                 if omits_prefix { error } else { format!("Failed to decode request: {error}") };
             Status::new(Code::InvalidArgument, error)
         };
-        loop {
-            self.skip_byte_order_mark();
-            if self.scanner.has_value(&self.buffer) || self.has_ended {
-                if self.buffer.trim_ascii_start().is_empty() {
-                    return Ok(None);
-                }
-                let (bytes, end) = transcode::from_json(message_type, &self.buffer)
-                    .map_err(|error| invalid(format!("{error}{}", encoding_hint(&self.buffer))))?;
-                self.buffer.advance(end);
-                self.scanner = ValueScanner::default();
-                return Ok(Some(bytes));
-            }
-            if self.buffer.len() > self.limit {
-                let text = format!("the request has more than {} bytes of JSON", self.limit);
-                return Err(Status::new(Code::ResourceExhausted, text));
-            }
-            match self.body.frame().await {
-                // Trailers are ignored.
-                Some(Ok(frame)) => {
-                    self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
-                }
-                Some(Err(error)) => {
-                    tracing::debug!(
-                        error = go::error_text(&*error),
-                        "the body of a JSON request ended early"
-                    );
-                    self.is_interrupted = true;
-                    return Err(invalid("unexpected EOF".to_owned()));
-                }
-                None => self.has_ended = true,
-            }
+        if !self.receive(self.limit).await {
+            let text = format!("the request has more than {} bytes of JSON", self.limit);
+            return Err(Status::new(Code::ResourceExhausted, text));
         }
+        if self.is_interrupted {
+            return Err(invalid("unexpected EOF".to_owned()));
+        }
+        if self.buffer.trim_ascii_start().is_empty() {
+            return Ok(None);
+        }
+        let (bytes, end) = transcode::from_json(message_type, &self.buffer)
+            .map_err(|error| invalid(format!("{error}{}", encoding_hint(&self.buffer))))?;
+        self.buffer.advance(end);
+        self.scanner = ValueScanner::default();
+        Ok(Some(bytes))
     }
 }
 
@@ -256,7 +274,8 @@ mod tests {
 
     async fn stream_messages(text: String, max: usize) -> Vec<Result<Bytes, Status>> {
         let method = Method::by_name("etcdserverpb.Watch/Watch").expect("the method exists");
-        let messages = messages(method, false, max, whole(text)).await;
+        let messages =
+            messages(method, false, max, JsonReader::new(whole(text), json_max(max))).await;
         messages.expect("the first message is valid").collect().await
     }
 
@@ -265,7 +284,8 @@ mod tests {
     async fn an_empty_body_is_an_empty_message() {
         let method = Method::by_name("etcdserverpb.Maintenance/Status").expect("the method exists");
         for (has_one_message, expected) in [(true, vec![Ok(Bytes::new())]), (false, vec![])] {
-            let messages = messages(method, has_one_message, 1000, whole(" \n")).await;
+            let reader = JsonReader::new(whole(" \n"), 1000);
+            let messages = messages(method, has_one_message, 1000, reader).await;
             let messages: Vec<_> = messages.expect("a valid body").collect().await;
             assert_eq!(messages, expected);
         }
@@ -292,7 +312,8 @@ mod tests {
         let method = Method::by_name("etcdserverpb.Watch/Watch").expect("the method exists");
         let parts =
             [Ok("{}{}".into()), Err(Status::new(Code::Unknown, "the connection is closed"))];
-        let messages = messages(method, false, 1000, in_parts(stream::iter(parts))).await;
+        let reader = JsonReader::new(in_parts(stream::iter(parts)), 1000);
+        let messages = messages(method, false, 1000, reader).await;
         let messages: Vec<_> = messages.expect("the first message is valid").collect().await;
         let codes = messages.into_iter().map(|message| message.err().map(|status| status.code));
         assert_eq!(codes.collect::<Vec<_>>(), [None, None, Some(Code::Cancelled)]);
