@@ -278,15 +278,19 @@ fn an_old_copy_that_no_peer_reaches_only_waits() {
 
 #[test]
 fn a_lagging_member_advises_no_recovery_while_a_voter_has_a_leader() {
-    for (peer_lead, expected_errors) in [(1, 0), (0, 1)] {
+    let advises_recovery = |peer_lead, voters: &[u64], has_forgotten| {
         let [_, mut lagging, mut peer] = founded("x");
         lagging.set_log(log(2, 10, 0));
         peer.set_log(log(2, 20, peer_lead));
         assert!(meet(&mut lagging, &mut peer, 10));
+        lagging.contacts.get_mut(&3).unwrap().greeting.voters = voters.to_vec();
+        lagging.record.has_forgotten = has_forgotten;
         let logs = Logs::record("quorate_lineage");
         lagging.poll(&cluster(), SECOND * 10);
-        let errors = logs.take(Level::ERROR);
-        assert_eq!(errors.len(), expected_errors, "{errors:?}");
-        assert!(errors.iter().all(|error| error.contains("--force-new-cluster")), "{errors:?}");
-    }
+        logs.take(Level::ERROR).iter().any(|error| error.contains("--force-new-cluster"))
+    };
+    assert!(!advises_recovery(1, &[1, 2, 3], false));
+    assert!(advises_recovery(0, &[1, 2, 3], false), "the peer has no leader");
+    assert!(advises_recovery(1, &[1, 2], false), "the peer is a learner");
+    assert!(advises_recovery(1, &[1, 2, 3], true), "the member has lost data");
 }
