@@ -53,6 +53,8 @@ pub(crate) struct Plan {
     pub(crate) settings: Config,
     /// The members that behave like etcd before 3.7.
     pub(crate) older_etcd: Vec<u64>,
+    /// The members with `--leader-placement=false`.
+    pub(crate) without_placement: Vec<u64>,
     /// The time for which a snapshot needs a whole uplink (`uplinks.rs`).
     pub(crate) transfer: Millis,
     /// The index and the revision that an old cluster has reached before the run.
@@ -127,6 +129,7 @@ impl Plan {
                 ..Config::default()
             },
             older_etcd: Vec::new(),
+            without_placement: Vec::new(),
             transfer: 0,
             catch_up: rng.pick(&[0, 3, 10]),
             log_bytes: rng.pick(&[2048, 4096, 20_000]),
@@ -169,6 +172,7 @@ impl Plan {
                 max_wals: 1,
                 max_learners: self.learners_max,
                 strict_reconfig_check: self.strict,
+                places_leader: !self.without_placement.contains(&nth),
                 ..self.settings.clone().raft
             },
             store: StoreConfig {

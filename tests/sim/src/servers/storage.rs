@@ -58,8 +58,10 @@ impl Simulated for OnOtherStorage {
             auth: AuthConfig { recheck_watches: rng.coin(), ..usual.auth },
             ..usual
         };
-        let older_etcd = (1..=rng.pick(&[0, 0, 1, 2])).collect();
-        let plan = Plan { settings, older_etcd, ..Plan::random(&mut rng) };
+        let older_etcd = Vec::from_iter(1..=rng.pick(&[0, 0, 1, 2]));
+        // etcd never gives way by itself. Without hints, two members with slow stores would take turns forever.
+        let without_placement = older_etcd.clone();
+        let plan = Plan { settings, older_etcd, without_placement, ..Plan::random(&mut rng) };
         Self { world: World::with_plan(plan, rng, traced), starts: BTreeMap::new() }
     }
 
