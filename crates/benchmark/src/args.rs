@@ -404,7 +404,7 @@ pub(crate) struct LeaseStorm {
     #[arg(long, default_value = "20s", value_parser = duration)]
     pub(crate) after: Duration,
     /// Time without an event after which the remaining leases count as failed
-    #[arg(long, alias = "patience", default_value = "60s", value_parser = duration)]
+    #[arg(long, default_value = "60s", value_parser = duration)]
     pub(crate) timeout: Duration,
 }
 
@@ -524,7 +524,7 @@ pub(crate) struct Restart {
     #[arg(long, default_value_t = 0)]
     pub(crate) filled: u64,
     /// Time limit for the first response
-    #[arg(long, alias = "patience", default_value = "5m", value_parser = duration)]
+    #[arg(long, default_value = "5m", value_parser = duration)]
     pub(crate) timeout: Duration,
     /// The server's program and flags, after `--`
     #[arg(last = true, required = true)]

@@ -81,12 +81,8 @@ impl<T: Value> Limit<T> {
 /// ```
 #[macro_export]
 macro_rules! limit {
-    ($($(#[$attribute:meta])* $visible:vis const $name:ident: $type:ty = $value:expr, random_min $least:expr;)+) => {$(
+    ($($(#[$attribute:meta])* $visible:vis const $name:ident: $type:ty = $value:expr, random_min $random_min:expr;)+) => {$(
         $(#[$attribute])*
-        $visible const $name: $crate::Limit<$type> = $crate::Limit::new(stringify!($name), $value, $least);
+        $visible const $name: $crate::Limit<$type> = $crate::Limit::new(stringify!($name), $value, $random_min);
     )+};
-    // `least` is the earlier name of `random_min`.
-    ($($(#[$attribute:meta])* $visible:vis const $name:ident: $type:ty = $value:expr, least $least:expr;)+) => {
-        $crate::limit! { $($(#[$attribute])* $visible const $name: $type = $value, random_min $least;)+ }
-    };
 }

@@ -146,8 +146,8 @@ mod tests {
         const AMOUNT_MAX: usize = 4096, random_min 2;
     }
     crate::limit! {
-        /// A time, declared with `least`, the earlier name of `random_min`.
-        const TIMEOUT: Duration = Duration::from_secs(3), least Duration::from_millis(5);
+        /// A time.
+        const TIMEOUT: Duration = Duration::from_secs(3), random_min Duration::from_millis(5);
     }
 
     #[test]

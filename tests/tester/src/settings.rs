@@ -71,9 +71,8 @@ pub struct Settings {
     pub is_strict: bool,
 }
 
-/// The name of the program in this repository, and its former name, which older files of flags contain.
+/// The name of the program in this repository.
 pub(crate) const QUORATE: &str = "quorate";
-const QUORATE_FORMERLY: &str = "ours";
 
 /// The maximum depth of files that include other files.
 const DEPTH_MAX: usize = 4;
@@ -112,7 +111,7 @@ impl Settings {
             }
         }
         // The program in this repository is built later.
-        let other_programs = self.programs.iter().filter(|name| !is_quorate(name));
+        let other_programs = self.programs.iter().filter(|name| *name != QUORATE);
         if self.endpoints.is_empty() {
             other_programs.map(program).collect::<Result<Vec<_>>>()?;
         }
@@ -181,14 +180,10 @@ impl Settings {
     }
 }
 
-fn is_quorate(name: &str) -> bool {
-    [QUORATE, QUORATE_FORMERLY].contains(&name)
-}
-
 /// Finds a program by its name or path.
 pub(crate) fn program(name: &String) -> Result<Program> {
     match name.strip_prefix("etcd-") {
-        _ if is_quorate(name) => Ok(subject()),
+        _ if name == QUORATE => Ok(subject()),
         Some(version) if !name.contains('/') => {
             // `Program::etcd` would report a skipped test, but this is an error of the user.
             let path = format!("{}/../../target/peers/{name}/etcd", env!("CARGO_MANIFEST_DIR"));

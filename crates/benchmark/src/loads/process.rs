@@ -152,7 +152,7 @@ mod tests {
             socket.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).unwrap();
             std::io::copy(&mut socket, &mut std::io::sink()).ok();
         });
-        let arguments = ["", &endpoint, "restart", "--patience=1s", "--", "sleep", "100"];
+        let arguments = ["", &endpoint, "restart", "--timeout=1s", "--", "sleep", "100"];
         let cli = Cli::parse_from(arguments);
         let SubCommand::Restart(flags) = cli.load else { unreachable!() };
         let started_at = Instant::now();

@@ -1,5 +1,4 @@
-//! Tests of messages that a node rejects, of the old names of methods, and of a membership change that is applied while
-//! a snapshot is being stored.
+//! Tests of messages that a node rejects, and of a membership change that is applied while a snapshot is being stored.
 //!
 //! `local(kind, from)` creates a message with only a type and a sender. The tests also use it for messages from peers.
 
