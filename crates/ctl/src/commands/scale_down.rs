@@ -64,6 +64,22 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     let has_timeout = call.is_set("command-timeout");
     let stop_timeout = if has_timeout { call.duration("command-timeout") } else { STOP_TIMEOUT };
     let deadline = Instant::now() + stop_timeout;
+    if !remove_surplus(call, &client, &set, count, deadline).await? {
+        return call.io.print(format!("No member has a name from {set}-{count} on\n"));
+    }
+    // Further pods can join during the wait, if the set grows before it shrinks.
+    while remove_surplus(call, &client, &set, count, deadline).await? {}
+    Ok(())
+}
+
+/// Removes the surplus members that the cluster lists now, once they have stopped. Returns false if there are none.
+async fn remove_surplus(
+    call: &mut Call,
+    client: &Client,
+    set: &str,
+    count: u32,
+    deadline: Instant,
+) -> Result<bool, Exit> {
     let members = client.members().await.map_err(with_remedy)?.members;
     if members.iter().all(|member| member.peer_urls.is_empty()) {
         return Err(Exit::error(
@@ -72,14 +88,14 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     }
     let (mut surplus, mut remaining) = (Vec::new(), Vec::new());
     for member in &members {
-        match pod_number(&set, pod_name(member)) {
+        match pod_number(set, pod_name(member)) {
             Some(number) if number >= count => surplus.push(member),
             Some(_) => remaining.push(member),
             None => {}
         }
     }
     if surplus.is_empty() {
-        return call.io.print(format!("No member has a name from {set}-{count} on\n"));
+        return Ok(false);
     }
     if remaining.is_empty() {
         return Err(Exit::error(format!(
@@ -87,7 +103,7 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
         )));
     }
     wait_until_stopped(&surplus, &remaining, deadline).await?;
-    let running = running_members(&client).await;
+    let running = running_members(client).await;
     if let Some(member) = surplus.iter().find(|member| running.contains(&member.id)) {
         return Err(Exit::error(format!(
             "the cluster still reaches {}, although this computer does not: run this command in a pod of its StatefulSet",
@@ -99,7 +115,7 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
         let (id, name) = (member.id, pod_name(member));
         call.io.print(format!("Member {id:x} ({name}) removed\n"))?;
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Returns the ids of the members that run according to the cluster. etcd reveals only the responding member and its leader.

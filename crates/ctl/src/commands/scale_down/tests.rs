@@ -54,6 +54,7 @@ fn only_members_of_surplus_pods_are_removed() {
         (7, "db", &closed),
     ];
     set_members(&test_server, &members);
+    set_members(&test_server, &members[..1]);
     for _ in 0..2 {
         let removed = Outcome::message(&MemberRemoveResponse::default());
         test_server.server.queue_outcome("MemberRemove", removed);
@@ -66,6 +67,21 @@ fn only_members_of_surplus_pods_are_removed() {
     set_members(&test_server, &members[..1]);
     let output = test_server.succeed(&["member", "scale-down", "db", "1"], "");
     assert_eq!(output, "No member has a name from db-1 on\n");
+}
+
+#[test]
+fn a_member_that_joins_during_the_wait_is_removed_too() {
+    let _limit = POD_STOPPED_TIME.set(millis(1));
+    let test_server = TestServer::start();
+    let open = format!("http://{}", test_server.address);
+    for surplus in [(2, "db-1", NO_HOST), (3, "db-2", NO_HOST)] {
+        set_members(&test_server, &[(1, "db-0", &open), surplus]);
+        let removed = Outcome::message(&MemberRemoveResponse::default());
+        test_server.server.queue_outcome("MemberRemove", removed);
+    }
+    set_members(&test_server, &[(1, "db-0", &open)]);
+    let output = test_server.succeed(&["member", "scale-down", "db", "1"], "");
+    assert_eq!(output, "Member 2 (db-1) removed\nMember 3 (db-2) removed\n");
 }
 
 /// Through a tunnel, the peer URLs lead to a cluster that has fewer pods.
@@ -274,6 +290,7 @@ fn a_member_on_a_lost_node_is_removed() {
     let address = listener.local_addr().expect("a listener has an address");
     let (open, lost) = (format!("http://{}", test_server.address), format!("http://{address}"));
     set_members(&test_server, &[(1, "db-0", &open), (2, "db-1", &lost)]);
+    set_members(&test_server, &[(1, "db-0", &open)]);
     let removed = Outcome::message(&MemberRemoveResponse::default());
     test_server.server.queue_outcome("MemberRemove", removed);
     let output = test_server.succeed(&["member", "scale-down", "db", "1"], "");
