@@ -335,7 +335,7 @@ fn deployments(scale: f64) -> Vec<Step> {
             "helm",
             "Helm and the real controllers install, upgrade, scale and restore the chart",
         )
-        .run(alone("kubernetes", "long helm::", "--skip the_commands_of_the_manual"))
+        .run(alone("kubernetes", "long helm::", "--skip helm::the_commands_of_the_manual"))
         .repeat(alone("kubernetes", "long helm::the_commands_of_the_manual", "")),
         Step::with_server(
             "patroni",
