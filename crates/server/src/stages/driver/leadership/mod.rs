@@ -448,7 +448,13 @@ impl Leadership {
         let is_log_slow = !facts.state.leads && facts.is_log_stalled;
         self.own.is_fit = !(facts.is_impaired || facts.is_store_slow || is_log_slow)
             && facts.now >= self.unfit_until;
-        self.own.reached = u16::try_from(times.len() + 1).unwrap_or(u16::MAX);
+        // A response to a heartbeat counts too. While DNS has a follower's old address, probes fail, but the streams that
+        // the follower has opened work. A successor may have no such streams.
+        let is_reached = |other: &&Candidate| {
+            other.standing.is_some() || self.links.round_trip(other.id, facts.now).is_some()
+        };
+        let reached = 1 + others.iter().filter(is_reached).count();
+        self.own.reached = u16::try_from(reached).unwrap_or(u16::MAX);
         self.own.quorum_millis =
             quorum_time.and_then(|time| u16::try_from(time.as_millis()).ok()).unwrap_or(u16::MAX);
     }

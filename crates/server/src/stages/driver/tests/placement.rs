@@ -15,6 +15,8 @@ enum Link {
     DropsSnapshots,
     /// Only the probes pass.
     DropsRaft,
+    /// The sender cannot connect, and uses a stream that the receiver has opened.
+    DropsProbes,
     /// The member at one end runs etcd.
     DropsHints,
 }
@@ -85,7 +87,7 @@ impl Three {
                 for peer in (1..=3).filter(|peer| *peer != id && second % 4 == 1) {
                     let millis = match link(second, id, peer) {
                         Link::Millis(millis) => millis,
-                        Link::Cut => continue,
+                        Link::Cut | Link::DropsProbes => continue,
                         _ => 1,
                     };
                     inputs.push_back((
@@ -102,7 +104,7 @@ impl Three {
                         self.transfers.insert(second);
                     }
                     let is_lost = match link(second, id, message.to()) {
-                        Link::Millis(_) => false,
+                        Link::Millis(_) | Link::DropsProbes => false,
                         Link::Cut | Link::DropsRaft => true,
                         Link::DropsHints => {
                             message.reject_hint.take_if(|_| message.reject != Some(true));
@@ -134,6 +136,21 @@ fn the_leadership_leaves_a_member_with_slow_links_or_a_cut_one() {
     three.run(20, |_, from, to| if from + to == 3 { Link::Cut } else { FAST });
     assert_eq!(three.leader(), 3);
     assert!(three.drivers.iter().all(|driver| !driver.raft_state().is_cut_off));
+}
+
+/// The members 2 and 3 have restarted with new addresses, and DNS still has the old ones.
+#[test]
+fn a_leader_that_serves_all_followers_stays_although_its_probes_fail() {
+    let stale = |_, from, to| match (from, to) {
+        (_, 1) => FAST,
+        (1, _) => Link::DropsProbes,
+        _ => Link::Cut,
+    };
+    for priorities in [[0, 0, 0], [0, 9, 0]] {
+        let mut three = Three::start(priorities);
+        three.run(60, stale);
+        assert!(three.transfers.is_empty(), "{priorities:?}: {:?}", three.transfers);
+    }
 }
 
 #[test]
