@@ -61,6 +61,8 @@ impl Tree {
                     String::from_utf8(text)?.replace(ENV_CLEAR, ENV_CLEAR_REPLACEMENT).into_bytes();
             }
             write(&sources.join(file), &text)?;
+            // Tests run scripts, such as their substitute for ssh.
+            fs::set_permissions(sources.join(file), root().join(file).metadata()?.permissions())?;
         }
         fs::write(&list_file, &listed)?;
         let peers = sources.join("target/peers");
