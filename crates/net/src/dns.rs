@@ -11,8 +11,7 @@ use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::op::Query;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
-use hickory_resolver::system_conf::parse_resolv_conf;
-use hickory_resolver::{Hosts, Resolver};
+use hickory_resolver::{Hosts, Resolver, system_conf};
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -152,20 +151,32 @@ struct ResolvConf {
 
 impl ResolvConf {
     /// Reads this machine's file. A file that is missing or unreadable is the same as an empty one.
+    #[cfg(not(target_vendor = "apple"))]
     fn read() -> io::Result<Self> {
         Self::parse(&std::fs::read("/etc/resolv.conf").unwrap_or_default())
     }
 
+    /// macOS keeps these settings in a database, and the library has no parser of the file there.
+    #[cfg(target_vendor = "apple")]
+    fn read() -> io::Result<Self> {
+        system_conf::read_system_conf().map(Self::new).map_err(io::Error::other)
+    }
+
+    #[cfg(not(target_vendor = "apple"))]
     fn parse(file: &[u8]) -> io::Result<Self> {
         // The library rejects a file without a name server. resolv.conf(5) then prescribes the local one.
-        let (config, mut options) = parse_resolv_conf(file)
-            .or_else(|_| parse_resolv_conf([file, b"\nnameserver 127.0.0.1"].concat()))
-            .map_err(io::Error::other)?;
+        system_conf::parse_resolv_conf(file)
+            .or_else(|_| system_conf::parse_resolv_conf([file, b"\nnameserver 127.0.0.1"].concat()))
+            .map(Self::new)
+            .map_err(io::Error::other)
+    }
+
+    fn new((config, mut options): (ResolverConfig, ResolverOpts)) -> Self {
         // As in Go, queries always permit a reply above 512 bytes (RFC 6891), since a firewall may block DNS over TCP.
         options.edns0 = true;
         options.timeout = options.timeout.max(Duration::from_secs(1));
         options.use_hosts_file = ResolveHosts::Never;
-        Ok(Self { config, options })
+        Self { config, options }
     }
 
     /// Returns the records of a name from the first name server that replies without an error, or an empty list if the
