@@ -429,7 +429,7 @@ impl Leadership {
         candidates
     }
 
-    /// Leader and followers count their peers by the same probes. Otherwise each leader could look worse than its followers.
+    /// The leader counts at least the peers that it would count as a follower. Otherwise each leader could look worse than its followers.
     fn measure_standing(&mut self, facts: &Facts<'_>, others: &[Candidate]) {
         let mut times = Vec::from_iter(others.iter().filter_map(|other| match facts.state.leads {
             true => self.links.round_trip_without_load(other.id, facts.now),
