@@ -229,6 +229,7 @@ fn endurance() -> Vec<Step> {
             "growth",
             "the cost of every operation is measured beside etcd, at two sizes",
         )
+        .build(PEERS)
         .run(r#"cargo xtask bench growth --runs 1 --ours "$QUORATE_BIN""#),
         Step::with_server("rights", "every form of request is permitted or rejected as in etcd")
             .run("./test -p quorate-differential rights::"),
