@@ -122,7 +122,7 @@ pub(crate) enum Step {
 /// Clients with the same load.
 pub(crate) struct Group<'a> {
     pub(crate) load: &'a mut dyn Load,
-    /// The number of clients of a closed group. An open group adds a client whenever all its clients are busy.
+    /// The number of clients of a closed group. An open group adds a client whenever all those of a connection are busy.
     pub(crate) clients: usize,
     /// Operations per second. If set, the group is open.
     pub(crate) rate: Option<f64>,
@@ -277,8 +277,8 @@ struct GroupState {
     recorded: u64,
     /// The tokens of the group's slots, by `Slot::index`.
     tokens: Vec<u32>,
-    /// The tokens of the slots of an open group that have no request in flight.
-    idle: Vec<u32>,
+    /// The tokens of the slots of an open group that have no request in flight, by connection.
+    idle: Vec<Vec<u32>>,
 }
 
 /// A client with at most one operation in flight. `group` is its index in `Run::groups`, and `conn` is the index of its
@@ -298,7 +298,7 @@ struct Slot {
 }
 
 impl GroupState {
-    fn new(group: &Group<'_>, starts_at: Instant) -> Self {
+    fn new(group: &Group<'_>, starts_at: Instant, conns: usize) -> Self {
         let period = group.rate.map(|rate| Duration::from_secs_f64(1.0 / rate));
         Self {
             next_due: period.map(|_| starts_at),
@@ -309,7 +309,7 @@ impl GroupState {
             sent_in_warmup: 0,
             recorded: 0,
             tokens: Vec::new(),
-            idle: Vec::new(),
+            idle: vec![Vec::new(); conns],
         }
     }
 }
@@ -328,7 +328,8 @@ impl<'a, 'b> Run<'a, 'b> {
             Length::Totals | Length::Group(_) => None,
         };
         let start = |group: &Group<'_>| if group.starts_after_warmup { begin } else { now };
-        let states = groups.iter().map(|group| GroupState::new(group, start(group))).collect();
+        let states =
+            groups.iter().map(|group| GroupState::new(group, start(group), pool.len())).collect();
         Run {
             pool,
             groups,
@@ -369,8 +370,8 @@ impl<'a, 'b> Run<'a, 'b> {
             }
             if self.groups[group].rate.is_none() {
                 if !std::mem::replace(&mut self.states[group].has_started, true) {
-                    for _ in 0..self.groups[group].clients {
-                        let token = self.create_slot(group);
+                    for client in 0..self.groups[group].clients {
+                        let token = self.create_slot(group, client % self.pool.len());
                         self.send_next(token, now);
                     }
                 }
@@ -381,15 +382,11 @@ impl<'a, 'b> Run<'a, 'b> {
                     self.states[group].next_due = None;
                     break;
                 }
-                let token = self.states[group].idle.pop();
-                let token = token.unwrap_or_else(|| self.create_slot(group));
                 let state = &mut self.states[group];
                 state.next_due = Some(due + state.period);
-                let sent = usize::try_from(state.sent).unwrap_or_default();
-                let slot = &mut self.slots[token as usize];
-                if slot.stream.is_none() {
-                    slot.conn = sent % self.pool.len(); // Round robin. A stream keeps its connection.
-                }
+                // The connections take turns, so that all members get the same load.
+                let conn = usize::try_from(state.sent).unwrap_or_default() % self.pool.len();
+                let token = state.idle[conn].pop().unwrap_or_else(|| self.create_slot(group, conn));
                 self.send_next(token, due);
             }
         }
@@ -406,15 +403,15 @@ impl<'a, 'b> Run<'a, 'b> {
         self.groups[group].total.is_some_and(|total| state.sent - state.sent_in_warmup >= total)
     }
 
-    /// Creates a slot in a group, and returns its token.
-    fn create_slot(&mut self, group: usize) -> u32 {
+    /// Creates a slot in a group, on the connection `conn`, and returns its token.
+    fn create_slot(&mut self, group: usize, conn: usize) -> u32 {
         let state = &mut self.states[group];
         let token = u32::try_from(self.slots.len()).expect("there are fewer than 2^31 slots");
         assert!(token < FIRST_STREAM_TOKEN, "the tokens for slots are used up");
         let index = state.tokens.len();
         state.tokens.push(token);
         let call = Call::new(Method::Status, 0); // A placeholder until `send_next` sets the call.
-        let (conn, due) = (index % self.pool.len(), self.window.begin);
+        let due = self.window.begin;
         self.slots.push(Slot {
             group,
             index,
@@ -570,7 +567,7 @@ impl<'a, 'b> Run<'a, 'b> {
             self.groups[group].load.failed(slot.index);
         }
         if is_open {
-            self.states[group].idle.push(token);
+            self.states[group].idle[conn].push(token);
             return;
         }
         if at < self.window.begin {

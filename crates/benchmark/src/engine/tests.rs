@@ -1,14 +1,16 @@
 //! Tests of the load generator against `empty_server`, which responds to requests without storing anything.
 
-use super::{Call, Group, IDLE_TIMEOUT, Length, Load, RequestContext, RunLength, Step, run};
+use super::{
+    Call, CallKind, Group, IDLE_TIMEOUT, Length, Load, RequestContext, Run, RunLength, Step, run,
+};
 use crate::empty_server;
 use crate::loads::put::check_revision;
 use crate::meter::Meter;
 use crate::recorder::{Recorder, Style};
-use crate::wire::{Method, Pool};
+use crate::wire::{Events, Method, Pool};
 use api::etcdserverpb::PutRequest;
 use prost::Message as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A load of empty puts, which are recorded by recorder 0.
 struct Puts;
@@ -46,6 +48,48 @@ fn the_total_does_not_include_the_warmup() {
     let warmup = Duration::from_millis(20);
     assert_eq!(run_puts(5, None, warmup), 5);
     assert_eq!(run_puts(5, Some(1000.0), warmup), 5);
+}
+
+/// A load of empty renewals on streams that stay open.
+struct Renewals;
+
+impl Load for Renewals {
+    fn request(&mut self, _: RequestContext, _: &mut Vec<u8>) -> Call {
+        Call { method: Method::LeaseKeepAlive, recorder: 0, kind: CallKind::Stream }
+    }
+}
+
+/// At a low rate, one stream could carry all requests, and only one member would be measured.
+#[test]
+fn open_streams_take_the_connections_in_turn() {
+    let timeout = Duration::from_secs(60);
+    let mut pool = Pool::connect(&[empty_server::start()], &<_>::default(), 3, timeout).unwrap();
+    let mut recorders = [Recorder::new("renewal", Style::default())];
+    let mut groups = [Group {
+        load: &mut Renewals,
+        clients: 1,
+        rate: Some(1.0),
+        total: None,
+        starts_after_warmup: false,
+    }];
+    let run_length = RunLength { warmup: Duration::ZERO, length: Length::Totals };
+    let start = Instant::now();
+    let mut run = Run::new(&mut pool, &mut groups, run_length, &mut recorders, start);
+    let (mut connections, mut events) = (Vec::new(), Events::default());
+    for second in 0..6 {
+        run.send_due(start + Duration::from_secs(second));
+        connections.extend(run.slots.iter().filter(|slot| slot.busy).map(|slot| slot.conn));
+        while run.in_flight > 0 {
+            assert!(start.elapsed() < timeout, "the server does not respond");
+            run.pool.flush();
+            for nth in 0..run.pool.wait(Some(timeout)).unwrap() {
+                run.pool.receive(nth, &mut events);
+                run.handle_events(&events);
+            }
+        }
+    }
+    assert_eq!(connections, [0, 1, 2, 0, 1, 2]);
+    assert_eq!(run.slots.len(), 3, "the streams are used again");
 }
 
 /// `IDLE_TIMEOUT` ends a run if the server does not respond. It must not end a run whose rate is so low that the pause
