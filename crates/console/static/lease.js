@@ -12,12 +12,13 @@ import { showFailure } from "./outcome.js";
 import { isAdmin, mayOpen } from "./rights.js";
 import * as route from "./route.js";
 
-/** Returns a lease: `{id, ttl, granted, keys}`, or `null` if it has expired. Without `withKeys`, it has no keys. */
+/** Returns a lease: `{id, ttl, granted, keys, askedAt}`, or `null` if it has expired. Without `withKeys`, it has no keys. */
 export async function readLease(id, options, withKeys = true) {
+  const askedAt = performance.now();
   const reply = await call("lease/timetolive", { ID: id, keys: withKeys }, options);
   const ttl = Number(reply.TTL ?? 0);
   if (ttl < 0) return null;
-  return { id, ttl, granted: Number(reply.grantedTTL ?? 0), keys: (reply.keys ?? []).map(fromBase64) };
+  return { id, ttl, granted: Number(reply.grantedTTL ?? 0), keys: (reply.keys ?? []).map(fromBase64), askedAt };
 }
 
 /**
@@ -33,27 +34,31 @@ export function leaseEndedNote() {
   return el("p", { class: "notice" }, "The lease of this key has ended, so the key will be permanent.");
 }
 
-/** A lease was renewed if its end has moved by more seconds. Smaller differences come from rounding and slow responses. */
+/** A lease was renewed if its end has moved by more seconds. Smaller differences come from rounding. */
 const RENEWED_SECONDS = 1.5;
 /** The next renewal is expected within half of the granted time, and this many seconds. */
 const RENEWAL_DELAY_SECONDS = 6;
 /** Leases whose last reading is kept. */
 const READINGS_MAX = 5000;
 
-/** @type {Map<string, {end: number, renewedUntil: number}>} */
+/** @type {Map<string, {latestEnd: number, renewedUntil: number}>} */
 const readings = new Map();
 
 /**
  * Returns whether the client renews a lease, as the end of a text about its time. The lease must have just been read.
- * @param {{id: string, ttl: number, granted: number}} lease
+ * The member has measured `ttl` at some time between the request (`askedAt`) and now. So only an end that is certainly
+ * later than that of the earlier readings proves a renewal.
+ * @param {{id: string, ttl: number, granted: number, askedAt: number}} lease
  */
-export function renewalText({ id, ttl, granted }) {
+export function renewalText({ id, ttl, granted, askedAt }) {
   const now = performance.now() / 1000;
-  const last = readings.get(id);
-  const isRenewed = last && now + ttl - last.end > RENEWED_SECONDS;
-  const renewedUntil = isRenewed ? now + granted / 2 + RENEWAL_DELAY_SECONDS : last?.renewedUntil ?? 0;
+  const last = readings.get(id) ?? { latestEnd: Infinity, renewedUntil: 0 };
+  const earliestEnd = askedAt / 1000 + ttl;
+  const isRenewed = earliestEnd - last.latestEnd > RENEWED_SECONDS;
+  const latestEnd = isRenewed ? now + ttl : Math.min(now + ttl, last.latestEnd);
+  const renewedUntil = isRenewed ? now + granted / 2 + RENEWAL_DELAY_SECONDS : last.renewedUntil;
   if (readings.size > READINGS_MAX) readings.clear();
-  readings.set(id, { end: now + ttl, renewedUntil });
+  readings.set(id, { latestEnd, renewedUntil });
   return now < renewedUntil ? "but its client renews it" : "unless renewed";
 }
 

@@ -38,9 +38,10 @@ export function open(main, state) {
   /** @param {import("./api.js").Options} options */
   async function refresh(options) {
     const text = route.text(route.read(), "id");
+    const askedAt = performance.now();
     const { rows: leases = [], total = 0, found = 0 } = await call("usage/leases", { text, limit }, options);
     const order = [...rows.keys()].join();
-    rows = new Map(leases.map((lease) => [lease.id, drawRow(rows.get(lease.id) ?? emptyRow(lease.id), lease)]));
+    rows = new Map(leases.map((lease) => [lease.id, drawRow(rows.get(lease.id) ?? emptyRow(lease.id), lease, askedAt)]));
     if ([...rows.keys()].join() !== order) keepFocus(body, () => fill(body, [...rows.values()]));
     showClients(new Map(Array.from(rows, ([id, row]) => [id, row.cells[3]])), signal);
     const rest = found > limit ? found - leases.length : 0;
@@ -56,10 +57,10 @@ export function open(main, state) {
     refreshNow();
   }
 
-  function drawRow(row, { id, ttl = 0, granted_ttl: granted = 0, key_count: total = 0, keys = [] }) {
+  function drawRow(row, { id, ttl = 0, granted_ttl: granted = 0, key_count: total = 0, keys = [] }, askedAt) {
     const [, time, names, , tools] = row.cells;
     time.dataset.sort = ttl;
-    update(time, `${duration(ttl)} of ${duration(granted)}, ${renewalText({ id, ttl: Number(ttl), granted: Number(granted) })}`);
+    update(time, `${duration(ttl)} of ${duration(granted)}, ${renewalText({ id, ttl: Number(ttl), granted: Number(granted), askedAt })}`);
     update(names, keys.map(keyLine),
       total > keys.length && el("span", { class: "note" }, `and ${count(total - keys.length, "other key")}`),
       !keys.length && el("span", { class: "note" }, "none"));

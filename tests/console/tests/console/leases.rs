@@ -18,9 +18,17 @@ fn the_owner_of_a_lock_is_visible() {
     });
     let key = base64("/workers/ann");
     console.call(0, "kv/put", &json!({"key": key, "lease": leases[0]}));
+    let remaining_seconds = || -> u64 {
+        let reply = console.call(0, "lease/timetolive", &json!({"ID": leases[1]}));
+        reply["TTL"].as_str().and_then(|ttl| ttl.parse().ok()).expect("a time to live")
+    };
+    let before = remaining_seconds();
     browser.open(&format!("{}/#keys?prefix=/locks/deploy/", console.url));
     browser.see("Holds it:");
-    browser.see("9 min 5");
+    let parts = browser.wait(r"document.body.innerText.match(/Waits: .* (\d+) min(?: (\d+) s)? left/)?.slice(1).map((part) => Number(part ?? 0))");
+    let [minutes, seconds]: [u64; 2] = serde_json::from_value(parts).expect("two numbers");
+    let (shown, after) = (60 * minutes + seconds, remaining_seconds());
+    assert!((after..=before).contains(&shown), "{shown} s are not from {after} s to {before} s");
     browser.see("/workers/ann");
     // The server knows the sizes of these short values only approximately, so the tree omits them.
     let sizes = "[...document.querySelectorAll('.tree .leaf .detail')].map((one) => one.innerText).join('')";
@@ -50,6 +58,47 @@ fn the_owner_of_a_lock_is_visible() {
     browser.see("A client that uses it for a lock loses the lock");
     let _ = browser.run("document.querySelector('dialog [type=submit]').click()");
     browser.see("There are no leases");
+}
+
+#[test]
+fn a_slow_response_is_no_renewal() {
+    let (console, browser) = (Console::start(), Browser::start());
+    console.call(0, "lease/grant", &json!({"ID": 0xa, "TTL": 600}));
+    console.call(0, "kv/put", &json!({"key": base64("/lock/a"), "lease": 0xa}));
+    // Waits until the page shows a response that was under way for three seconds, and returns the page's text.
+    let text_after_slow_response = || {
+        let text = browser.run_async(
+            r"const send = window.fetch;
+              const pause = (time) => new Promise((resolve) => { setTimeout(resolve, time); });
+              let reads = 0;
+              window.fetch = async (url, options) => {
+                const response = await send(url, options);
+                if (/(timetolive|usage\/leases)$/.test(url) && ++reads === 1) await pause(3000);
+                return response;
+              };
+              // The page reads again only after it has shown the slow response.
+              while (reads < 2) await pause(10);
+              window.fetch = send;
+              return document.body.innerText;",
+        );
+        text.as_str().expect("a text").to_owned()
+    };
+    for page in ["keys?prefix=/lock/", "leases"] {
+        browser.open(&format!("{}/#{page}", console.url));
+        browser.see("unless renewed");
+        let text = text_after_slow_response();
+        assert!(text.contains("unless renewed"), "{text}");
+    }
+    console.call(0, "lease/keepalive", &json!({"ID": 0xa}));
+    browser.see("but its client renews it");
+
+    // If a slow reading cannot prove a renewal, the next one does.
+    let texts = browser.run_async(
+        "const { renewalText } = await import('./lease.js');
+         const read = (ttl, delay) => renewalText({ id: 'b', ttl, granted: 600, askedAt: performance.now() - delay });
+         return [read(500, 0), read(510, 20_000), read(510, 0)];",
+    );
+    assert_eq!(texts, json!(["unless renewed", "unless renewed", "but its client renews it"]));
 }
 
 #[test]
