@@ -13,8 +13,18 @@ use std::time::Instant;
 /// The database that cargo-deny downloads.
 const ADVISORIES: &str = "https://github.com/RustSec/advisory-db";
 
-/// Runs the checks, and the tests if `tests` is set. Stops at the first failure.
-pub fn run(tests: bool) -> Result<()> {
+/// The selection of checks. Each includes the earlier ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Extent {
+    /// The static checks that compile each crate only once.
+    Quick,
+    /// All static checks.
+    Static,
+    WithTests,
+}
+
+/// Runs the checks. Stops at the first failure.
+pub fn run(extent: Extent) -> Result<()> {
     let tools = step("installation of linters", || Installed::prepare("linters"))?;
     let deny = |args: &[&str]| shell::run(tools.command("cargo-deny", args));
     step("shell", || linters::shell_scripts(&tools))?;
@@ -30,9 +40,14 @@ pub fn run(tests: bool) -> Result<()> {
     step("rules of the repository", tidy::run)?;
     step("JavaScript", console_scripts)?;
     step("clippy with tests", rust::clippy_with_tests)?;
-    step("clippy with default features", rust::clippy_with_default_features)?;
-    step("rustdoc", rust::rustdoc)?;
-    if tests { step("tests", || runner::run(&["--all".to_owned()])) } else { Ok(()) }
+    if extent >= Extent::Static {
+        step("clippy with default features", rust::clippy_with_default_features)?;
+        step("rustdoc", rust::rustdoc)?;
+    }
+    if extent == Extent::WithTests {
+        step("tests", || runner::run(&["--all".to_owned()]))?;
+    }
+    Ok(())
 }
 
 /// Runs a step, and prints its result and duration.

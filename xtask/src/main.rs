@@ -44,6 +44,9 @@ enum Command {
         /// Skip the tests
         #[arg(long)]
         no_test: bool,
+        /// Skip the tests, rustdoc, and clippy's pass with the default features, as CI does
+        #[arg(long)]
+        quick: bool,
     },
     /// Format the code, apply clippy's suggestions, and regenerate files
     Fix,
@@ -140,7 +143,9 @@ fn main() -> ExitCode {
 
 fn run(command: Command) -> Result<()> {
     match command {
-        Command::Check { no_test } => check::run(!no_test),
+        Command::Check { quick: true, .. } => check::run(check::Extent::Quick),
+        Command::Check { no_test: true, .. } => check::run(check::Extent::Static),
+        Command::Check { .. } => check::run(check::Extent::WithTests),
         Command::Fix => fix::run(),
         Command::Codegen { check: false } => codegen::run(),
         Command::Codegen { check: true } => codegen::check(),

@@ -43,12 +43,14 @@ pub struct Declaration {
 }
 
 /// The part of the machine that a test needs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Load {
     /// A processor: the test computes, or generates load.
     Busy,
     /// A part of a processor: the test mostly waits.
     Waiting,
+    /// This many percent of a processor, according to an earlier run.
+    Measured(usize),
     /// All of it: the test measures time, or expects saturated servers to meet their timeouts.
     Alone,
 }
@@ -172,10 +174,12 @@ impl Declaration {
         is_listed(&self.debug, test)
     }
 
-    pub fn load(&self, test: &str) -> Load {
-        let default = if self.is_cluster { Load::Waiting } else { Load::Busy };
+    /// Returns the load of a test. `measured` takes precedence over everything but the lists `alone` and `busy`.
+    pub fn load(&self, test: &str, measured: Option<Load>) -> Load {
+        let default = measured.unwrap_or(if self.is_cluster { Load::Waiting } else { Load::Busy });
+        let waiting = measured.unwrap_or(Load::Waiting);
         let lists =
-            [(&self.alone, Load::Alone), (&self.waiting, Load::Waiting), (&self.busy, Load::Busy)];
+            [(&self.alone, Load::Alone), (&self.waiting, waiting), (&self.busy, Load::Busy)];
         lists
             .iter()
             .find(|(patterns, _)| is_listed(patterns, test))

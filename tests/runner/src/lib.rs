@@ -11,6 +11,7 @@ mod schedule;
 mod selection;
 pub mod shell;
 pub mod time_limit;
+mod times;
 
 pub use declarations::Workspace;
 pub use run::{SAME_FEATURES, run};

@@ -30,7 +30,10 @@ pub enum Outcome {
 impl fmt::Display for Finished {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [elapsed, used] = [self.duration, self.processor_time].map(|time| time.as_secs_f64());
-        let load = format!("{:?}", self.load).to_lowercase();
+        let load = match self.load {
+            Load::Measured(percent) => format!("{percent}%"),
+            load => format!("{load:?}").to_lowercase(),
+        };
         write!(f, "{elapsed:7.2} s {used:7.2} s  {load:7}  {}", self.label)
     }
 }

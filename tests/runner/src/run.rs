@@ -5,6 +5,7 @@ use crate::programs::{self, Program};
 use crate::report::{Finished, Outcome};
 use crate::schedule::{self, Queue};
 use crate::selection::{Selection, Tier, USAGE, matches};
+use crate::times::Times;
 use crate::{peers, report, shell, time_limit};
 use anyhow::{Context, Result, ensure};
 use std::path::PathBuf;
@@ -126,6 +127,7 @@ impl<'a> Run<'a> {
             queue.check_declarations(&self.packages)?;
         }
         queue.keep_tier(self.selection.tier);
+        queue.plan(&Times::read()?, self.selection.tier);
         queue.server = self.selection.server.as_deref();
         ensure!(
             programs.is_empty() || !queue.is_empty(),

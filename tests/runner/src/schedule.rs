@@ -1,14 +1,17 @@
 //! Runs tests from one queue, each in its own process.
 //!
-//! Each test reserves a share of the processors, by its declared load, and starts when that share is free. So servers
-//! get the processor time to meet their timeouts. A failure stops no other test, and no test is repeated.
+//! Each test reserves a share of the processors, and starts when that share is free. So servers get the processor time
+//! to meet their timeouts. The longest tests start first, so that short ones fill the end of a run. A failure stops no
+//! other test, and no test is repeated.
 
 use crate::declarations::{Load, Workspace};
 use crate::programs::Program;
 use crate::report::{Finished, Outcome};
 use crate::selection::{Tier, matches};
 use crate::time_limit;
+use crate::times::{Time, Times};
 use anyhow::{Result, ensure};
+use std::cmp::Reverse;
 use std::io::{Read as _, Seek as _};
 use std::path::Path;
 use std::process::Command;
@@ -16,12 +19,15 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The number of waiting tests that share a processor.
-const SHARES_PER_PROCESSOR: usize = 4;
+/// The share of a waiting test without a recorded time, in percent of a processor.
+const WAITING_SHARE: usize = 25;
+
+/// The expected duration of a cluster test without a recorded time. Other such tests count as very short.
+const CLUSTER_DURATION: Duration = Duration::from_secs(20);
 
 const PROGRESS_PERIOD: Duration = Duration::from_secs(15);
 
-/// Tests in the order of their start.
+/// Tests in the order of their priority.
 pub struct Queue<'a> {
     workspace: &'a Workspace,
     tests: Vec<Test<'a>>,
@@ -39,6 +45,13 @@ struct Test<'a> {
     load: Load,
 }
 
+impl Test<'_> {
+    /// Returns the package and the name, as arguments of `./test`.
+    fn label(&self) -> String {
+        format!("-p {} {}", self.program.package_name, self.name)
+    }
+}
+
 impl<'a> Queue<'a> {
     /// Lists the tests of `programs` that `filters`, which are arguments of the test harness, select.
     pub fn new(
@@ -50,14 +63,9 @@ impl<'a> Queue<'a> {
         let mut tests = Vec::new();
         for program in programs {
             for name in program.list(filters)? {
-                tests.push(Test { program, load: declaration(program).load(&name), name });
+                tests.push(Test { program, load: declaration(program).load(&name, None), name });
             }
         }
-        // Most ordinary tests are very short, so they keep the processors busy while the last clusters run.
-        tests.sort_by_key(|test| {
-            let is_filler = test.load == Load::Busy && !declaration(test.program).is_cluster;
-            (test.load == Load::Alone, is_filler, test.load)
-        });
         let shows_output = filters
             .iter()
             .any(|word| ["--nocapture", "--no-capture", "--show-output"].contains(&word.as_str()));
@@ -91,6 +99,25 @@ impl<'a> Queue<'a> {
             .retain(|test| declarations[&test.program.package_name].is_in_tier(&test.name, tier));
     }
 
+    /// Orders the tests by their recorded times, and corrects their loads.
+    pub(crate) fn plan(&mut self, times: &Times, tier: Tier) {
+        let declarations = &self.workspace.declarations;
+        // At its full size, a test can need a larger share than at the recorded small one.
+        if tier != Tier::Full {
+            for test in &mut self.tests {
+                let measured = times.get(&test.label()).map(Time::load);
+                test.load = declarations[&test.program.package_name].load(&test.name, measured);
+            }
+        }
+
+        self.tests.sort_by_cached_key(|test| {
+            let is_cluster = declarations[&test.program.package_name].is_cluster;
+            let default = if is_cluster { CLUSTER_DURATION } else { Duration::ZERO };
+            let duration = times.get(&test.label()).map_or(default, |time| time.elapsed);
+            (test.load == Load::Alone, Reverse(duration))
+        });
+    }
+
     /// Runs the tests, and prints the output of failed ones. `prepare` can change the commands.
     pub fn run(&self, prepare: impl Fn(&mut Command) + Sync) -> Vec<Finished> {
         let processors = thread::available_parallelism().map_or(1, usize::from);
@@ -111,7 +138,6 @@ impl<'a> Queue<'a> {
     }
 
     fn run_test(&self, test: &Test<'_>, prepare: impl Fn(&mut Command)) -> Finished {
-        let label = format!("-p {} {}", test.program.package_name, test.name);
         let mut command = test.program.command();
         if test.program.benchmark.is_none() {
             command.args(["--exact", &test.name]).args(self.shows_output.then_some("--no-capture"));
@@ -120,7 +146,7 @@ impl<'a> Queue<'a> {
         if !self.workspace.declarations[&test.program.package_name].needs_debug_build(&test.name) {
             command.envs(self.server.map(|server| ("QUORATE_BIN", server)));
         }
-        run_command(label, test.load, command, self.shows_output)
+        run_command(test.label(), test.load, command, self.shows_output)
     }
 }
 
@@ -166,7 +192,7 @@ fn run_captured(command: &mut Command, output: &mut Vec<u8>) -> Result<Duration>
     result
 }
 
-/// Calls `run` with each index of `loads` in turn, on a thread, as soon as the processors have the capacity.
+/// Calls `run` with each index of `loads`, on a thread. The next index is the first whose load fits into the free capacity.
 fn run_within_capacity<T: Send>(
     loads: &[Load],
     processors: usize,
@@ -174,27 +200,31 @@ fn run_within_capacity<T: Send>(
     run: impl Fn(usize) -> T + Sync,
     mut finish: impl FnMut(T),
 ) {
-    let capacity = processors * SHARES_PER_PROCESSOR;
+    let capacity = processors * 100;
+    let share = |index: usize| match loads[index] {
+        Load::Waiting => WAITING_SHARE,
+        Load::Measured(percent) => percent,
+        Load::Busy => 100,
+        Load::Alone => capacity,
+    };
     let (sender, results) = mpsc::sync_channel(capacity);
+
     thread::scope(|scope| {
+        let mut pending = Vec::from_iter(0..loads.len());
         let (mut reserved, mut running) = (0, 0);
-        for (index, load) in loads.iter().enumerate() {
-            let shares = match load {
-                Load::Waiting => 1,
-                Load::Busy => SHARES_PER_PROCESSOR,
-                Load::Alone => capacity,
-            };
-            while reserved + shares > capacity || running == at_once {
-                let (released, result) = results.recv().expect("this thread has a sender");
-                (reserved, running) = (reserved - released, running - 1);
+        while !pending.is_empty() || running > 0 {
+            let next = pending.iter().position(|&index| reserved + share(index) <= capacity);
+            if let Some(position) = next.filter(|_| running < at_once) {
+                let index = pending.remove(position);
+                (reserved, running) = (reserved + share(index), running + 1);
+                let (sender, run) = (sender.clone(), &run);
+                scope.spawn(move || sender.send((index, run(index))));
+            } else {
+                let (index, result) = results.recv().expect("this thread has a sender");
+                (reserved, running) = (reserved - share(index), running - 1);
                 finish(result);
             }
-            (reserved, running) = (reserved + shares, running + 1);
-            let (sender, run) = (sender.clone(), &run);
-            scope.spawn(move || sender.send((shares, run(index))));
         }
-        drop(sender);
-        results.iter().for_each(|(_, result)| finish(result));
     });
 }
 
@@ -220,7 +250,7 @@ mod tests {
             .unwrap()
     }
 
-    fn order(tier: Tier) -> String {
+    fn order(tier: Tier, times: &str) -> String {
         let tests = [
             ("plain", "p"),
             ("slow", "s"),
@@ -235,6 +265,7 @@ mod tests {
         let mut queue = Queue::new(&programs, &workspace, &[]).unwrap();
         queue.check_declarations(&["servers"]).unwrap();
         queue.keep_tier(tier);
+        queue.plan(&Times::parse(times), tier);
         Vec::from_iter(queue.tests.iter().map(|test| format!("{} {:?}", test.name, test.load)))
             .join(", ")
     }
@@ -242,19 +273,36 @@ mod tests {
     #[test]
     fn every_test_is_in_one_group() {
         assert_eq!(
-            order(Tier::Full),
-            "b1 Busy, m Waiting, f Waiting, c Waiting, p Busy, s Busy, a Alone"
+            order(Tier::Full, ""),
+            "m Waiting, f Waiting, b1 Busy, c Waiting, p Busy, s Busy, a Alone"
         );
     }
 
     #[test]
     fn a_quick_run_starts_only_the_clusters_that_manifests_name() {
-        assert_eq!(order(Tier::Short), "c Waiting, p Busy, a Alone");
+        assert_eq!(order(Tier::Short, ""), "c Waiting, p Busy, a Alone");
     }
 
     #[test]
     fn the_rest_repeats_no_short_test() {
-        assert_eq!(order(Tier::Rest), "b1 Busy, m Waiting, s Busy");
+        assert_eq!(order(Tier::Rest, ""), "m Waiting, b1 Busy, s Busy");
+    }
+
+    #[test]
+    fn recorded_times_determine_the_order_and_the_undeclared_shares() {
+        let times = "90.00 s 0.00 s  alone    -p servers a
+                     50.00 s 0.10 s  busy     -p plain p
+                     40.00 s 1.00 s  busy     -p servers b1
+                     30.00 s 1.00 s  busy     -p servers renamed
+                     10.00 s 4.00 s  10%      -p servers c
+                      5.00 s 9.00 s  waiting  -p mixed m
+                      5.00 s 5.00 s  alone    --doc";
+        assert_eq!(order(Tier::Short, times), "p Measured(10), c Measured(50), a Alone");
+        assert_eq!(order(Tier::Rest, times), "b1 Busy, m Measured(100), s Busy");
+        assert_eq!(
+            order(Tier::Full, times),
+            "p Busy, b1 Busy, f Waiting, c Waiting, m Waiting, s Busy, a Alone"
+        );
     }
 
     #[test]
@@ -342,7 +390,7 @@ mod tests {
             assert_eq!(finished.len(), loads.len());
             for together in finished {
                 let count = |load| together.iter().filter(|&&other| other == load).count();
-                let used = count(Load::Busy) + count(Load::Waiting).div_ceil(SHARES_PER_PROCESSOR);
+                let used = count(Load::Busy) + count(Load::Waiting).div_ceil(100 / WAITING_SHARE);
                 assert!(used <= processors, "{together:?}");
                 assert!(count(Load::Alone) == 0 || together.len() == 1, "{together:?}");
             }
@@ -360,5 +408,9 @@ mod tests {
             _ => sender.send(()).is_ok(),
         };
         run_within_capacity(&[Load::Busy; 3], 2, usize::MAX, run, |passed| assert!(passed));
+
+        // The third test also passes a second one whose share is not free.
+        let loads = [Load::Measured(50), Load::Busy, Load::Measured(50)];
+        run_within_capacity(&loads, 1, usize::MAX, run, |passed| assert!(passed));
     }
 }

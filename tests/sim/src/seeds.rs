@@ -17,7 +17,7 @@ const THREADS: usize = 2;
 pub(crate) trait Simulated {
     /// The type of its counters.
     type Coverage: Counters;
-    /// The name of the test that repeats a seed.
+    /// The module of the tests that repeat a seed.
     const TEST: &'static str;
     /// Whether the seed determines the limits. Otherwise, they are those of a release.
     #[cfg_attr(not(debug_assertions), allow(dead_code, reason = "all limits are constants"))]
@@ -51,7 +51,7 @@ pub struct Summary<C = Coverage> {
 pub struct Failure {
     /// The seed.
     pub seed: u64,
-    /// The name of the test that repeats the seed.
+    /// The module of the tests that repeat the seed.
     pub test: &'static str,
     /// The number of the step that failed.
     pub step: u64,
@@ -71,7 +71,7 @@ impl fmt::Display for Failure {
         let (seed, test) = (self.seed, self.test);
         write!(
             f,
-            "repeat: QUORATE_SEED={seed} cargo test -p quorate-sim --test {test} -- --nocapture"
+            "repeat: QUORATE_SEED={seed} cargo test -p quorate-sim --test sim {test}:: -- --nocapture"
         )
     }
 }

@@ -30,7 +30,7 @@ const SKIPPED: [&str; 4] = [
 /// A line of `found-by.txt`.
 struct Entry<'a> {
     bug: &'a str,
-    /// The folder of a package, and a test program of it.
+    /// The folder of a package, and a test program of it. For the simulator, a module replaces the program.
     program: &'a str,
     /// A seed, or the name of a test. Without it, the whole program runs.
     selection: Option<&'a str>,
@@ -48,6 +48,14 @@ impl<'a> Entry<'a> {
             _ => bail!(
                 "found-by.txt: `{line}` needs a bug, a test program, and at most one seed or test"
             ),
+        }
+    }
+
+    /// Returns the name of the test program, and the start of the names of the entry's tests.
+    fn program_and_prefix(&self) -> (&'a str, String) {
+        match self.program.strip_prefix("sim/") {
+            Some(module) => ("sim/sim", format!("{module}::")),
+            None => (self.program, String::new()),
         }
     }
 
@@ -76,13 +84,15 @@ pub fn run(home: &Path, names: &[String]) -> Result<()> {
     let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
     let (mut found, mut errors) = (BTreeSet::new(), Vec::new());
     for (index, entry) in entries.iter().enumerate() {
-        let Some(Entry { bug, program: name, selection }) = *entry else { continue };
+        let Some(entry) = entry else { continue };
+        let Entry { bug, program: name, selection } = *entry;
         if !names.is_empty() && !names.iter().any(|name| name == bug) {
             continue;
         }
-        let program = programs.tests.iter().find(|program| program.name == name);
+        let (program_name, prefix) = entry.program_and_prefix();
+        let program = programs.tests.iter().find(|program| program.name == program_name);
         let program = program.with_context(|| format!("there is no test program {name}"))?;
-        match find(program, &programs.server, mistakes(bug)?, selection) {
+        match find(program, &programs.server, mistakes(bug)?, &prefix, selection) {
             Ok(new_seed) => {
                 if let Some(seed) = new_seed {
                     lines[index] = format!("{bug} {name} {seed}");
@@ -116,12 +126,13 @@ fn build(home: &Path, packages: &[String], mutants: &[Mutant]) -> Result<Program
     Ok(programs)
 }
 
-/// Checks that a program fails with the bug, and passes without it. Returns a new seed, if the saved one no longer shows
-/// the bug.
+/// Checks that the tests of a program whose names start with `prefix` fail with the bug, and pass without it. Returns a
+/// new seed, if the saved one no longer shows the bug.
 fn find(
     program: &Program,
     server: &Path,
     bug: &[u64],
+    prefix: &str,
     selection: Option<&str>,
 ) -> Result<Option<String>> {
     let is_seed = |text: &&str| text.parse::<u64>().is_ok();
@@ -129,7 +140,8 @@ fn find(
     let report = tempfile::NamedTempFile::new()?;
     let passes = |enabled: &[u64], variable: &str, value: Option<&str>| -> Result<bool> {
         let mut command = program.command(enabled);
-        command.args(SKIPPED).args(test.into_iter().flat_map(|test| ["--exact", test]));
+        command.args(SKIPPED).args(test.map(|_| "--exact"));
+        command.arg(format!("{prefix}{}", test.unwrap_or_default()));
         command.env("QUORATE_BIN", server).env_remove("QUORATE_SUBJECT");
         command.envs(value.map(|value| (variable, value))).process_group(0);
         command.stdin(Stdio::null()).stdout(fs::File::create(report.path())?).stderr(Stdio::null());

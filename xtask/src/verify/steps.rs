@@ -92,34 +92,38 @@ fn searches(scale: f64) -> Result<Vec<Step>> {
 
 fn simulators() -> Vec<Step> {
     let worlds = [
-        ("raft", "seeds", "raft and the log keep every invariant"),
+        ("raft", "seeds::", "raft and the log keep every invariant"),
         (
             "servers",
-            "servers histories",
+            "servers::histories",
             "histories are linearizable, and no watch misses an event",
         ),
         (
             "surroundings",
-            "surroundings",
+            "surroundings::",
             "writes and leases meet their deadlines on slow links and disks",
         ),
-        ("storage", "storage", "quotas, hanging stores and older members cause no wrong response"),
+        (
+            "storage",
+            "storage::",
+            "quotas, hanging stores and older members cause no wrong response",
+        ),
         (
             "outages",
-            "outages",
+            "outages::",
             "clusters serve despite slow snapshots, stopped members and a hanging store",
         ),
-        ("torn", "torn", "a crash in the write of several membership changes splits no cluster"),
-        ("leases", "leases", "a replaced leader confirms no renewal that a follower forwards"),
-        ("mishaps", "mishaps", "lost disks, clones and restores merge no histories"),
-        ("damage", "damage", "members with damaged and full disks heal without a command"),
-        ("mixed", "mixed", "mishaps and damage together lose only the writes that they must"),
+        ("torn", "torn::", "a crash in the write of several membership changes splits no cluster"),
+        ("leases", "leases::", "a replaced leader confirms no renewal that a follower forwards"),
+        ("mishaps", "mishaps::", "lost disks, clones and restores merge no histories"),
+        ("damage", "damage::", "members with damaged and full disks heal without a command"),
+        ("mixed", "mixed::", "mishaps and damage together lose only the writes that they must"),
     ];
-    Vec::from(worlds.map(|(name, test, shows)| {
+    Vec::from(worlds.map(|(name, filter, shows)| {
         Step::long(&format!("simulated-{name}"), shows)
-            .build("cargo test --profile simulation -p quorate-sim --test '*' --no-run")
+            .build("cargo test --profile simulation -p quorate-sim --test sim --no-run")
             .run(format!(
-                "cargo test --profile simulation -p quorate-sim --test {test} -- --nocapture"
+                "cargo test --profile simulation -p quorate-sim --test sim {filter} -- --nocapture"
             ))
     }))
 }

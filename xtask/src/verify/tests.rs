@@ -318,7 +318,7 @@ fn every_simulator_fuzz_target_and_long_test_is_in_a_batch() {
     let steps = Batch::ALL.iter().flat_map(|batch| selected(&batch.name()));
     let commands = Vec::from_iter(steps.flat_map(|step| step.commands)).join("\n");
     for (folder, prefix, in_other_steps) in [
-        ("sim/tests", "quorate-sim --test", &["planted"][..]),
+        ("sim/tests/sim", "quorate-sim --test sim", &["main", "planted"][..]),
         ("fuzz/corpus", "xtask fuzz", &[]),
         ("process/tests", "quorate-process --test", &["process", "idle"]),
         ("kubernetes/tests/long", "--test long", &["main"]),

@@ -4,10 +4,10 @@ use quorate_sim::mishaps::{self, damage};
 use quorate_sim::{Failure, servers};
 use std::collections::BTreeSet;
 
-/// Runs a seed in the world of a test program.
-fn run(program: &str, seed: u64) -> Option<Failure> {
+/// Runs a seed in the world of a test module.
+fn run(module: &str, seed: u64) -> Option<Failure> {
     let seeds = seed..seed + 1;
-    match program {
+    match module {
         "seeds" => quorate_sim::run_all(seeds).failure,
         "servers" => servers::run_all(seeds.clone())
             .failure
@@ -20,20 +20,20 @@ fn run(program: &str, seed: u64) -> Option<Failure> {
         "mishaps" => mishaps::run_all(seeds).failure,
         "damage" => damage::run_all(seeds).failure,
         "mixed" => damage::run_all_mixed(seeds).failure,
-        _ => panic!("add the world of sim/{program} here"),
+        _ => panic!("add the world of sim/{module} here"),
     }
 }
 
 #[test]
 fn the_recorded_seeds_keep_every_invariant() {
-    let lines = include_str!("../../planted/found-by.txt").lines();
+    let lines = include_str!("../../../planted/found-by.txt").lines();
     let recorded = BTreeSet::from_iter(lines.filter_map(|line| {
-        let (program, seed) = line.split_once(" sim/")?.1.split_once(' ')?;
-        Some((program, seed.parse::<u64>().ok()?))
+        let (module, seed) = line.split_once(" sim/")?.1.split_once(' ')?;
+        Some((module, seed.parse::<u64>().ok()?))
     }));
     assert!(!recorded.is_empty());
-    for &(program, seed) in &recorded {
-        if let Some(failure) = run(program, seed) {
+    for &(module, seed) in &recorded {
+        if let Some(failure) = run(module, seed) {
             panic!("{failure}");
         }
     }
