@@ -55,7 +55,8 @@ fn export_and_report(
 /// directory. The export has its log inside `new_dir`, so etcd must start without `--wal-dir`.
 fn summary(exported: &Exported, new_dir: &Path, has_wal_dir: bool) -> String {
     let Exported { release, lowered_from, revision, members, entries, .. } = exported;
-    let (new_dir, minor) = (new_dir.display(), release.minor);
+    let new_dir = go::path_word(new_dir);
+    let minor = release.minor;
     let except = if has_wal_dir { ", without --wal-dir" } else { "" };
     let mut text = format!(
         "etcd 3.{minor} can start with --data-dir {new_dir} and the quorate flags that it supports{except}. The \

@@ -147,11 +147,11 @@ fn command_to_try(url: &str) -> String {
         |name: &str| std::env::split_paths(&path).any(|folder| folder.join(name).is_file());
     let endpoints = match url {
         "http://127.0.0.1:2379" => String::new(),
-        url => format!(" --endpoints {url}"),
+        url => format!(" --endpoints {}", go::shell_word(url)),
     };
     match ["quoratectl", "etcdctl"].into_iter().find(|name| is_in_path(name)) {
         Some(name) => format!("{name}{endpoints} put greeting hello"),
-        None => format!("curl {url}/health"),
+        None => format!("curl {}", go::shell_word(&format!("{url}/health"))),
     }
 }
 

@@ -20,8 +20,8 @@ pub static RESTORE: Command = Command::leaf(
     "Creates the data directory of a new cluster's member from a backup",
 )
 .details(
-    "The revision continues a billion higher, without the history, so that watchers read all keys again.\n\
-     --bump-revision 0 keeps both. A second restore of the same file needs a larger --bump-revision.\n\n\
+    "The cluster continues at a higher revision, without the history, so that watchers read all keys again.\n\
+     --bump-revision 0 keeps both.\n\n\
      For several members, run the command once for each member, with the same file or --point, and the same\n\
      --initial-cluster. For a cluster from `quorateutl prepare`, use `quorateutl recover` instead.",
 )
@@ -88,8 +88,9 @@ fn run(call: &mut Call) -> Result<(), Exit> {
     let flags = if has_wal_dir { "--name and --wal-dir" } else { "--name" };
     print_to_stderr(&format!(
         "created {}: revision {revision}, member id {member_id}, cluster size {members}. Start quorate or etcd with \
-         --data-dir {0} and the same {flags}\n",
-        data_dir.display()
+         --data-dir {} and the same {flags}\n",
+        data_dir.display(),
+        go::path_word(&data_dir)
     ));
     if bump_revision == 0 && !call.is_set("from") && !has_raised_revision(&snapshot) {
         print_to_stderr(&format!("Warning: {}\n", utl::NO_BUMP_WARNING));

@@ -236,26 +236,10 @@ fn http2_limits(raw: &RawSettings) -> Result<Http2Limits, ConfigError> {
 /// Returns the permitted origins of browser requests.
 fn origins(raw: &RawSettings) -> Result<BTreeSet<String>, ConfigError> {
     let origins = set_of(raw.get(Flag::Cors));
-    for origin in origins.iter().filter(|origin| *origin != "*" && !is_origin_without_port(origin))
-    {
+    for origin in origins.iter().filter(|origin| *origin != "*" && !Access::is_origin(origin)) {
         parse_urls([&**origin]).map_err(|error| value_error(Flag::Cors, &error.to_string()))?;
     }
     Ok(origins)
-}
-
-/// Returns true for `scheme://host`. The scheme can be any, because extensions of browsers have their own.
-fn is_origin_without_port(text: &str) -> bool {
-    let is_name = |name: &str, punctuation: &str| {
-        !name.is_empty()
-            && name
-                .chars()
-                .all(|letter| letter.is_ascii_alphanumeric() || punctuation.contains(letter))
-    };
-    text.trim_end_matches('/').split_once("://").is_some_and(|(scheme, host)| {
-        let address = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-        is_name(scheme, "+-.")
-            && address.map_or(is_name(host, "-._"), |address| is_name(address, ":."))
-    })
 }
 
 #[cfg(test)]

@@ -90,7 +90,8 @@ impl Rejection {
                 StatusCode::MISDIRECTED_REQUEST,
                 format!(
                     "The console does not know the host name {host:?}. Open it by an IP address or as localhost, or start \
-                     the server with --console-hosts={host}\n"
+                     the server with --console-hosts={}\n",
+                    go::shell_word(host)
                 ),
             ),
             Self::OtherSite => plain(

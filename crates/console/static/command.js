@@ -11,7 +11,7 @@ import { ALL_KEYS, EMPTY, equal, hex2, prefixEnd, toText } from "./bytes.js";
 export function quote(bytes) {
   const text = toText(bytes);
   if (!bytes.length) return "''";
-  if (text !== null && /^[\w@%+=:,./-]+$/.test(text)) return text;
+  if (text !== null && /^(?!=)[\w@%+=:,./-]+$/.test(text)) return text;
   if (text !== null && !/\p{C}/u.test(text)) return `'${text.replaceAll("'", "'\\''")}'`;
   return `$'${Array.from(bytes, escapeByte).join("")}'`;
 }

@@ -22,11 +22,12 @@ pub(crate) fn key_text(key: &[u8]) -> String {
     if is_plain { plain.to_owned() } else { quoted }
 }
 
-/// Returns a message on one line, with escape sequences for control characters and invisible ones.
+/// Returns a message on one line, with escape sequences for control characters and invisible ones. It does not change the
+/// result of `go::shell_word`, so apply it after that function, and never before.
 pub(crate) fn message_text(message: &str) -> String {
-    let escaped = |letter: char| match letter {
-        '"' | '\'' | '\\' => letter.to_string(),
-        letter => letter.escape_debug().to_string(),
+    let escaped = |letter: char| match go::is_printable(letter) {
+        true => letter.to_string(),
+        false => letter.escape_debug().to_string(),
     };
     message.chars().map(escaped).collect()
 }
@@ -82,6 +83,12 @@ mod tests {
             };
             assert_eq!(read, key, "{text}");
         }
+    }
+
+    #[test]
+    fn messages_keep_combining_marks() {
+        let name = "\u{e0a}\u{e37}\u{e48}\u{e2d} e\u{301}";
+        assert_eq!(message_text(name), name);
     }
 
     #[test]

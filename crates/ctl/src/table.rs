@@ -56,7 +56,7 @@ pub static ROOT: Command = {
             &COMPLETION,
             &cluster::DOWNGRADE,
             &utility::OPTIONS,
-            &utility::HELP,
+            &cli::help::HELP,
             &additional::HISTORY,
             &additional::REVERT,
             &additional::TREE,

@@ -22,7 +22,9 @@ pub use error::{ParseError, error_text, io_error_text, path_error_text};
 pub use http::{http_error, http_invalid_host, http_method_not_allowed, http_not_found};
 pub use json::{push_json_string, quote_json};
 pub use number::{parse_bool, parse_int, parse_uint};
-pub use quote::{quote, quote_char, unquote};
-pub use shell::shell_word;
+pub use quote::{is_printable, quote, quote_char, unquote};
+pub use shell::{
+    double_quoted_word, path_word, script_word, shell_bytes, shell_command, shell_word,
+};
 pub use sort::sort;
 pub use varint::{push_varint, take_varint};

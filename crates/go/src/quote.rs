@@ -35,6 +35,17 @@ pub fn quote_char(character: char) -> String {
     quoted
 }
 
+/// Returns true for letters, marks, numbers, punctuation, symbols and the space of ASCII (`strconv.IsPrint`).
+#[must_use]
+pub fn is_printable(character: char) -> bool {
+    if character.is_ascii() {
+        return !character.is_ascii_control();
+    }
+    // `escape_debug` escapes invisible characters as Go does. It would also escape a combining accent at the start of a text,
+    // so an `a` is put before the character.
+    !format!("a{character}").escape_debug().any(|letter| letter == '\\')
+}
+
 fn push(text: &mut String, part: std::fmt::Arguments<'_>) {
     text.write_fmt(part).expect("writing to a string does not fail");
 }
@@ -52,12 +63,7 @@ fn push_escaped(text: &mut String, character: char) {
         '\t' => text.push_str("\\t"),
         '\x0b' => text.push_str("\\v"),
         '\0'..' ' | '\x7f' => push(text, format_args!("\\x{:02x}", u32::from(character))),
-        // Printable characters are not escaped. A character counts as printable if `escape_debug` leaves it unchanged,
-        // because that function escapes invisible characters as Go does. It would also escape a combining accent at the
-        // start of a text, so an `a` is put before the character.
-        _ if character.is_ascii() || !format!("a{character}").escape_debug().any(|l| l == '\\') => {
-            text.push(character);
-        }
+        _ if is_printable(character) => text.push(character),
         '\u{80}'..='\u{ffff}' => push(text, format_args!("\\u{:04x}", u32::from(character))),
         _ => push(text, format_args!("\\U{:08x}", u32::from(character))),
     }

@@ -117,8 +117,9 @@ pub enum Fatal {
         "member {id:x} has already been bootstrapped, but {path} contains no log: without the votes \
          and entries that it has acknowledged, the member could cause a loss of data, so it cannot \
          start with its old id. Mount its previous disk; or replace it: `etcdctl member \
-         remove {id:x}`, `etcdctl member add {name} --peer-urls={peer_urls}`, then start it with an empty data directory and \
-         --initial-cluster-state=existing"
+         remove {id:x}`, `{}`, then start it with an empty data directory and \
+         --initial-cluster-state=existing",
+        member_add_command(.name, .peer_urls)
     )]
     Forgotten {
         /// The member's id.
@@ -135,10 +136,11 @@ pub enum Fatal {
         "the log in {log} ends at entry {log_end}, but the store has applied up to entry \
          {store_end}: the log may also lack votes and entries that member {id:x} has acknowledged, \
          so the member cannot rejoin its cluster. Restore its newest log (check that --wal-dir has \
-         not changed); or replace it: `etcdctl member remove {id:x}`, `etcdctl member add {name} \
-         --peer-urls={peer_urls}`, then start it with an empty data directory, an empty --wal-dir if it has one, and \
+         not changed); or replace it: `etcdctl member remove {id:x}`, `{}`, \
+         then start it with an empty data directory, an empty --wal-dir if it has one, and \
          --initial-cluster-state=existing. That needs a quorum. If most members have lost their log, empty no \
-         directory, and start the one with the most entries with --force-new-cluster"
+         directory, and start the one with the most entries with --force-new-cluster",
+        member_add_command(.name, .peer_urls)
     )]
     LogBehindStore {
         /// The member's id.
@@ -168,6 +170,12 @@ pub enum Fatal {
         /// The name of the thread or task.
         stage: &'static str,
     },
+}
+
+/// Returns the command that adds a member, for a remedy.
+pub(crate) fn member_add_command(name: &str, peer_urls: &str) -> String {
+    let flag = format!(" --peer-urls={}", go::shell_word(peer_urls));
+    go::shell_command("etcdctl member add", name.as_bytes(), &flag)
 }
 
 /// Each function returns a closure for [`Result::map_err`].

@@ -102,7 +102,7 @@ fn client(call: &mut Call) -> Result<(), Exit> {
     let flags = ["cacert", "cert", "key"]
         .into_iter()
         .zip(files)
-        .map(|(flag, (path, _))| format!("--{flag}={}", path.display()));
+        .map(|(flag, (path, _))| format!("--{flag}={}", path_word(&path)));
     call.io.print(Vec::from_iter(flags).join(" ") + "\n")
 }
 
@@ -120,7 +120,7 @@ fn member(call: &mut Call) -> Result<(), Exit> {
             ("trusted-ca", "ca.crt", key.authorities(port)),
         ] {
             let path = Path::new(call.text("out")).join(format!("{prefix}{name}"));
-            flags.push(format!("--{prefix}{flag}-file={}", path.display()));
+            flags.push(format!("--{prefix}{flag}-file={}", path_word(&path)));
             files.push((path, content));
         }
         flags.push(format!("--{prefix}client-cert-auth"));

@@ -2,6 +2,7 @@
 
 use cli::Exit;
 pub(crate) use doctor::folder::is_word;
+pub(crate) use go::path_word;
 use std::net::IpAddr;
 
 pub(crate) fn check_host(host: &str) -> Result<(), Exit> {
@@ -17,11 +18,4 @@ pub(crate) fn check_host(host: &str) -> Result<(), Exit> {
             "{host:?} must be a host name or an IP address, without a scheme or a port"
         ))
     })
-}
-
-/// Returns a path as an argument of a printed command. The result never looks like a flag.
-pub(crate) fn path_word(path: &std::path::Path) -> String {
-    let path = path.to_string_lossy();
-    let start = if path.starts_with('-') { "./" } else { "" };
-    go::shell_word(&format!("{start}{path}"))
 }

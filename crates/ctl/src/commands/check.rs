@@ -39,11 +39,8 @@ async fn check_prefix_is_empty(client: &Client, prefix: &str, mark: &str) -> Res
         return Ok(());
     }
     let quoted = quote(prefix);
-    let separator = if prefix.starts_with('-') { "-- " } else { "" };
-    let word = go::shell_word(prefix);
-    let text = format!(
-        "prefix {quoted} has keys. Delete with {mark}etcdctl del --prefix {separator}{word}{mark} first"
-    );
+    let command = go::shell_command("etcdctl del --prefix", prefix.as_bytes(), "");
+    let text = format!("prefix {quoted} has keys. Delete with {mark}{command}{mark} first");
     Err(Exit::invalid_input(text))
 }
 

@@ -61,7 +61,8 @@ pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
         words => {
             let words = words.iter().map(|word| String::from_utf8_lossy(word));
             let urls = words.filter(|word| word.to_lowercase().starts_with("http"));
-            let hints = urls.map(|url| format!(", did you mean --peer-urls={url}"));
+            let hints =
+                urls.map(|url| format!(", did you mean --peer-urls={}", go::shell_word(&url)));
             return Err(Exit::bad_args(format!("too many arguments{}", hints.collect::<String>())));
         }
     };

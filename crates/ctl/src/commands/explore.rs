@@ -133,13 +133,11 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     let response = if let Some(source) = source {
         // Every user who may undo this key may read it.
         let header = client.get(&request.key[..]).count_only().await?.header;
-        let old = source
-            .open(
-                request.key.clone(),
-                request.range_end.clone(),
-                header.map(|header| header.cluster_id),
-            )
-            .await?;
+        let cluster = header.map(|header| backup::RunningCluster {
+            id: header.cluster_id,
+            revision: header.revision,
+        });
+        let old = source.open(request.key.clone(), request.range_end.clone(), cluster).await?;
         call.io.print_error(&format!("Note: {}", old.description));
         if !call.switch("other-cluster") {
             check_same_cluster(&client, header.unwrap_or_default().member_id, &old).await?;

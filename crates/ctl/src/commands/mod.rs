@@ -85,21 +85,6 @@ pub(crate) fn offline(call: &mut Call) -> Result<(), Exit> {
     run(call)
 }
 
-/// Prints the help page of the command that the arguments name. For an unknown command, prints the usage to standard
-/// error, and still succeeds.
-pub(crate) fn help(call: &mut Call) -> Result<(), Exit> {
-    let root = call.path[0];
-    if let Ok((path, _)) = crate::parse::find_command(call.program, root, &call.args) {
-        return call.io.print(crate::help::page(call.program, &path));
-    }
-    let topics: Vec<String> =
-        call.args.iter().map(|word| format!("`{}`", String::from_utf8_lossy(word))).collect();
-    call.io.print_error(&format!("Unknown help topic [{}]", topics.join(" ")));
-    let usage = crate::help::usage(call.program, &[root]);
-    call.io.print_error(&usage);
-    Ok(())
-}
-
 /// Converts an argument that is a name to a `String`. Invalid UTF-8 is rejected, because replacement characters could
 /// make different names equal. The error does not quote the argument, which can include a password.
 fn utf8_name(word: &Word) -> Result<String, Exit> {

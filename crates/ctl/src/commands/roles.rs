@@ -129,16 +129,11 @@ fn replacement_steps(call: &Call, role: &str, kind: &str, keys: &[Word]) -> Stri
     let flags = ["prefix", "from-key"].into_iter().filter(|flag| call.switch(flag));
     let flags = String::from_iter(flags.map(|flag| format!(" --{flag}")));
     let role = shell_word(role);
-    let keys = Vec::from_iter(keys.iter().map(|key| key_word(key))).join(" ");
+    let keys = Vec::from_iter(keys.iter().map(|key| go::shell_bytes(key))).join(" ");
     format!(
         "  {program} role revoke-permission{flags} -- {role} {keys}\n  \
          {program} role grant-permission{flags} -- {role} {kind} {keys}"
     )
-}
-
-/// Returns a key, which can be invalid UTF-8, as one word of a shell.
-fn key_word(key: &[u8]) -> String {
-    str::from_utf8(key).map_or_else(|_| format!("$'{}'", key.escape_ascii()), shell_word)
 }
 
 /// The error message for a wrong number of arguments to `role grant-permission`.

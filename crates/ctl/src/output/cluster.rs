@@ -12,7 +12,7 @@ use super::{Json, Printable, Rows, TextOutput};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::AlarmType;
 use cli::size;
-use go::quote;
+use go::{double_quoted_word, quote};
 use prost::Message;
 
 /// A response for which the command has prepared the output in the format `simple`. It does not support the formats
@@ -66,9 +66,9 @@ impl Printable for AddedMember<'_> {
             each.peer_urls.iter().map(move |url| format!("{name}={url}"))
         });
         let initial_cluster = named_urls.collect::<Vec<_>>().join(",");
-        out.line(format_args!("\nETCD_NAME={}", variable_value(self.name)));
-        out.line(format_args!("ETCD_INITIAL_CLUSTER={}", variable_value(&initial_cluster)));
-        let urls = quote(self.peer_urls);
+        out.line(format_args!("\nETCD_NAME={}", double_quoted_word(self.name)));
+        out.line(format_args!("ETCD_INITIAL_CLUSTER={}", double_quoted_word(&initial_cluster)));
+        let urls = double_quoted_word(self.peer_urls);
         out.line(format_args!("ETCD_INITIAL_ADVERTISE_PEER_URLS={urls}"));
         out.line(format_args!("ETCD_INITIAL_CLUSTER_STATE=\"existing\""));
     }
@@ -395,11 +395,4 @@ impl Printable for AlarmList {
     fn protobuf(&self) -> Option<Vec<u8>> {
         Some(self.0.encode_to_vec())
     }
-}
-
-/// Quotes the value of a variable for a shell or an environment file. Compat: it has etcdctl's double quotes, unless a
-/// shell would then run a part of a member's name, or read another value.
-fn variable_value(text: &str) -> String {
-    let is_special = |character: char| "$`!".contains(character) || character.is_control();
-    if text.contains(is_special) { go::shell_word(text) } else { quote(text) }
 }

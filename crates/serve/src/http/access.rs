@@ -32,9 +32,10 @@ pub(super) fn reject_unknown_host(access: &Access, request: &Parts) -> Option<Re
          To fix this, choose one of the following options:\n\
          - Enable TLS, then any HTTPS request will be allowed.\n\
          - Add the hostname you want to use to the whitelist in settings.\n\
-         \x20 - e.g. etcd --host-whitelist {host:?}\n\n\
+         \x20 - e.g. etcd --host-whitelist {}\n\n\
          This requirement has been added to help prevent \"DNS Rebinding\" attacks \
-         (CVE-2018-5702).\n"
+         (CVE-2018-5702).\n",
+        go::double_quoted_word(host)
     );
     Some(error(StatusCode::MISDIRECTED_REQUEST, &text))
 }
@@ -72,6 +73,7 @@ pub(super) fn reject_other_origin(
                 && is_own_host(access, advertised, authority);
             !is_own && !is_listed(access, origin)
         })?;
+    let text = rejection_text(&origin);
     let origin = format!("{origin:.LOGGED_CHARACTERS_MAX$}");
     let host = format!("{authority:.LOGGED_CHARACTERS_MAX$}");
     // Manual (clients): A [web page](json.md#web-pages) has sent a request, or a library has opened a WebSocket through a name
@@ -82,17 +84,23 @@ pub(super) fn reject_other_origin(
         host,
         "rejected a request from a web page whose origin is not in --cors"
     );
-    let text = if origin == "null" {
-        "a page without an origin, such as a local file, may not send requests: serve it over HTTP, and add its \
-         origin to --cors"
-            .to_owned()
-    } else {
-        let flag = go::shell_word(&format!("--cors={}", canonical(&origin)));
-        format!(
-            "requests with this Origin are not permitted: to permit them, start the member with {flag}"
-        )
-    };
     Some(error(StatusCode::FORBIDDEN, &text))
+}
+
+/// Returns the error for an origin. It contains a flag only if a member starts with that flag.
+fn rejection_text(origin: &str) -> String {
+    if origin == "null" {
+        return "a page without an origin, such as a local file, may not send requests: serve it over HTTP, and add its \
+                origin to --cors"
+            .to_owned();
+    }
+    let remedy = if Access::is_origin(origin) && origin.len() <= LOGGED_CHARACTERS_MAX {
+        let flag = go::shell_word(&format!("--cors={}", canonical(origin)));
+        format!("to permit them, start the member with {flag}")
+    } else {
+        "send no Origin, or one of the form scheme://host:port, and add it to --cors".to_owned()
+    };
+    format!("requests with this Origin are not permitted: {remedy}")
 }
 
 /// Returns true if `--cors` permits an origin.
@@ -126,6 +134,10 @@ fn is_own_host(access: &Access, advertised: &[String], authority: &str) -> bool 
 /// Returns an origin as browsers write it: in lower case, without a slash at the end, and without the default port.
 fn canonical(origin: &str) -> String {
     let origin = origin.trim_end_matches('/').to_ascii_lowercase();
+    // An origin without a host, such as `file://`, keeps its slashes.
+    if origin.ends_with(':') {
+        return origin + "//";
+    }
     let without_port = match origin.split_once("://") {
         Some(("http" | "ws", _)) => origin.strip_suffix(":80"),
         Some(("https" | "wss", _)) => origin.strip_suffix(":443"),
@@ -223,6 +235,16 @@ mod tests {
             let rejection =
                 reject_other_origin(&access, &advertised, &request, url.starts_with("https"));
             assert_eq!(rejection.is_none(), is_served, "{cors:?} {hosts:?} {url} {origins}");
+        }
+    }
+
+    #[test]
+    fn only_a_valid_flag_is_suggested() {
+        for origin in ["file://", "tauri://localhost:1420", "http://[::1]:81", "app://."] {
+            assert!(rejection_text(origin).contains(&format!("--cors={origin}")), "{origin}");
+        }
+        for origin in ["null", "file:", "app://", "http://a,*", "http://a/b", "a.example"] {
+            assert!(!rejection_text(origin).contains("--cors="), "{origin}");
         }
     }
 

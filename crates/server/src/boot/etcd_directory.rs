@@ -219,13 +219,14 @@ fn try_rename(
     }
     let database = EtcdDatabase::open(dirs, path.to_owned())?;
     if database.index > last_index || !origin::was_imported(dirs, &database, machine)? {
+        let word = go::path_word(path);
         let path = path.display();
         // Manual (recovery): The member serves its store, and finds no sign that it has imported `member/snap/db`. Usually, the
         // file is a backup that was copied there.
         // Remedy: If you need its keys, [restore](backups.md#restore) it with the line's `command`. Otherwise move it away.
         warn!(
             %path,
-            command = format!("quorate restore {path} --skip-hash-check --data-dir NEW_DIRECTORY"),
+            command = format!("quorate restore {word} --skip-hash-check --data-dir NEW_DIRECTORY"),
             "a database file in the data directory is not used: to serve its keys, restore it into a new \
              data directory. Otherwise move it away, so that no script saves it as a backup"
         );

@@ -30,7 +30,8 @@ pub(super) fn check_separate_log(
         return Ok(());
     }
     let state = if dirs.has_log()? { "an outdated log" } else { "no log" };
-    let last_start = last_place.map(|dir| format!("; the last start had --wal-dir={dir}"));
+    let last_start =
+        last_place.map(|dir| format!("; the last start had --wal-dir={}", go::shell_word(&dir)));
     let reason = format!(
         "--wal-dir: {} has {state}, so this member would lack its last acknowledged writes. Mount the disk of the log, or \
          correct --wal-dir{}. If the log is lost for good, start the member once with --force-new-cluster: it then continues \

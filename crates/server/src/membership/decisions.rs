@@ -389,9 +389,10 @@ impl Start<'_> {
             return "start it with an empty data directory, and an empty --wal-dir if it has one"
                 .to_owned();
         }
-        let (name, peer_urls) = (&self.config.name, self.config.advertise_peer_urls.join(","));
+        let peer_urls = self.config.advertise_peer_urls.join(",");
+        let add = crate::error::member_add_command(&self.config.name, &peer_urls);
         format!(
-            "replace it: `etcdctl member remove {id:x}`, `etcdctl member add {name} --peer-urls={peer_urls}`, then \
+            "replace it: `etcdctl member remove {id:x}`, `{add}`, then \
              start it with an empty data directory, an empty --wal-dir if it has one, and --initial-cluster-state=existing"
         )
     }

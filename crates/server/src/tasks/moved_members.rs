@@ -81,11 +81,15 @@ async fn reconcile(server: &Server) {
     };
     // The original cluster has a member with the same id.
     let endpoints = match server.shared.history.guard().record().history.is_copy {
-        true => format!(" --endpoints={}", server.config().advertise_client_urls.join(",")),
+        true => format!(
+            " --endpoints={}",
+            go::shell_word(&server.config().advertise_client_urls.join(","))
+        ),
         false => String::new(),
     };
     let hint = format!(
-        "correct the flag, or run `etcdctl member update {id} --peer-urls={flag_urls}{endpoints}`. {automatic}"
+        "correct the flag, or run `etcdctl member update {id} --peer-urls={}{endpoints}`. {automatic}",
+        go::shell_word(&flag_urls)
     );
     // Manual (peers): The member has moved, or the flag is outdated.
     // Remedy: Follow `hint`, or see [Change peer URLs](running.md#change-peer-urls).

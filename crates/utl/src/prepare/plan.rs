@@ -14,7 +14,7 @@ use doctor::folder::{
     CLUSTER_FILE, CONFIG_FILE, INCOMPLETE, Journal, KEY_FILE, PASSWORD_FILE, PUBLIC_KEY_SETTING,
     Settings, VARIABLE, client_url, hashes,
 };
-use go::shell_word;
+use go::script_word;
 use net::PortKind;
 use std::path::{Path, PathBuf};
 
@@ -351,7 +351,7 @@ impl Plan {
             [("ETCDCTL_ENDPOINTS", endpoints)].into_iter().chain(files).chain([(VARIABLE, folder)])
         {
             let start = format!("export {name}=");
-            let new = start.clone() + &shell_word(&value);
+            let new = start.clone() + &script_word(&value);
             match lines.iter_mut().find(|line| line.starts_with(&start)) {
                 Some(line) if *line == new => {}
                 Some(line) => self.warnings.push(format!(

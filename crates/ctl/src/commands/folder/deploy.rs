@@ -20,7 +20,7 @@ use crate::{Call, Exit, path};
 use client::Config;
 use doctor::Access;
 use doctor::folder::{ADMIN, Comparison, Difference, Folder, Journal, KEY_FILE, Settings};
-use go::shell_word;
+use go::path_word;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -152,7 +152,7 @@ impl<'a> Deployment<'a> {
         if names.is_empty() {
             return String::new();
         }
-        let folder = shell_word(&self.folder.path.to_string_lossy());
+        let folder = path_word(&self.folder.path);
         format!(
             "\nTo deploy only the other hosts, name them: `quoratectl deploy {folder} {}`",
             names.join(" ")
@@ -339,7 +339,7 @@ impl<'a> Deployment<'a> {
         let variables = std::path::Path::new(".").join(&self.folder.path).join(ADMIN).join("env");
         call.io.print(format!(
             "These members serve with the folder's files: {names}. Check the cluster:\n\n  . {}\n  quoratectl doctor\n",
-            shell_word(&variables.to_string_lossy())
+            path_word(&variables)
         ))
     }
 }

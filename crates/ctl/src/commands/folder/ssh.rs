@@ -51,7 +51,7 @@ impl Session {
     fn spawn(address: &str, config_dir: &str) -> io::Result<Self> {
         let errors = tempfile::tempfile()?;
         let mut ssh = Command::new("ssh")
-            .args([address, "sudo", "bash", "-s", "--", &shell_word(config_dir), UNIT_DIR])
+            .args([address, "sudo", "bash", "-s", "--", &go::script_word(config_dir), UNIT_DIR])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(errors.try_clone()?)

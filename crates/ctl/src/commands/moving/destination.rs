@@ -118,7 +118,7 @@ impl<'a> Destination<'a> {
                 return Err(Failure::refusal(format!(
                     "nothing was copied, because this move was finished earlier. The destination lacks all later writes of the \
                      source. To move again, delete the prefix at the destination, and run `quoratectl del {}` there",
-                    go::shell_word(&key)
+                    go::shell_bytes(&destination.marker_key())
                 )));
             }
         } else if marker.source_endpoints != source_endpoints {

@@ -4,7 +4,6 @@ use super::copier::Copier;
 use super::{Failure, Result};
 use crate::commands::put_batch::KEYS_MAX;
 use crate::commands::tenant::Tenant;
-use crate::key_text::message_text;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{RequestOp, TxnRequest};
 use api::mvccpb::KeyValue;
@@ -48,7 +47,7 @@ pub(super) async fn copy_limits(copier: &mut Copier<'_>, is_required: bool) -> R
 pub(super) async fn next_steps(source: &Client, prefix: &[u8]) -> String {
     let (tenants, _) = Tenant::all(source).await.unwrap_or_default();
     let commands = tenants.iter().filter(|tenant| tenant.prefix.as_bytes().starts_with(prefix)).map(|tenant| {
-        let [name, prefix] = [&tenant.name, &tenant.prefix].map(|word| go::shell_word(&message_text(word)).to_string());
+        let [name, prefix] = [&tenant.name, &tenant.prefix].map(|word| go::shell_word(word));
         format!("  quoratectl tenant add {name} --prefix {prefix} --existing-keys --out {name}-moved\n")
     });
     match String::from_iter(commands) {

@@ -137,7 +137,7 @@ impl Issuer {
         }
         let lines = variables
             .iter()
-            .map(|(name, value)| format!("export ETCDCTL_{name}={}\n", go::shell_word(value)));
+            .map(|(name, value)| format!("export ETCDCTL_{name}={}\n", go::script_word(value)));
         // The shell may have the variables of root, whose login would take precedence.
         let unset = "unset ETCDCTL_USER ETCDCTL_PASSWORD ETCDCTL_CERT ETCDCTL_KEY";
         files.push(("env", format!("{HEADING}{user}\n{unset}\n{}", String::from_iter(lines))));

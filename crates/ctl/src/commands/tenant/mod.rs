@@ -71,7 +71,7 @@ pub(super) async fn check_one_tenant(client: &Client, prefix: &[u8]) -> Result<(
     meant.filter(|_| included.len() > 1).map_or(Ok(()), |meant| {
         Err(Exit::bad_args(format!(
             "this prefix includes several tenants: write {}",
-            message_text(&meant.prefix)
+            go::shell_word(&meant.prefix)
         )))
     })
 }

@@ -1,7 +1,7 @@
 //! `tenant remove`.
 
 use super::{Tenant, delete_users, has_role, name};
-use crate::key_text::{key_text, message_text};
+use crate::key_text::message_text;
 use crate::progress::Progress;
 use crate::{Call, Exit};
 use api::quoratepb::{FactsRequest, FactsResponse};
@@ -54,12 +54,15 @@ async fn check_no_move(client: &Client, tenant: &Tenant) -> Result<(), Exit> {
     let (folder, own) = (Freeze::Move.key(b""), tenant.prefix.as_bytes());
     let freezes = client.get(&folder[..]).prefix().keys_only().await?.kvs;
     let mut prefixes = freezes.iter().map(|kv| &kv.key[folder.len()..]);
-    prefixes.find(|prefix| prefix.starts_with(own) || own.starts_with(prefix)).map_or(Ok(()), |prefix| {
-        Err(Exit::error(format!(
-            "a move has frozen its keys: when no client uses this cluster, run `quoratectl move {} --unfreeze` first",
-            go::shell_word(&key_text(prefix))
-        )))
-    })
+    prefixes.find(|prefix| prefix.starts_with(own) || own.starts_with(prefix)).map_or(
+        Ok(()),
+        |prefix| {
+            Err(Exit::error(format!(
+                "a move has frozen its keys: when no client uses this cluster, run `{}` first",
+                go::shell_command("quoratectl move", prefix, " --unfreeze")
+            )))
+        },
+    )
 }
 
 async fn delete_keys(client: &Client, prefix: &str) -> client::Result<()> {

@@ -2,6 +2,7 @@
 
 mod busy;
 mod files;
+mod remedies;
 mod routes;
 mod secrets;
 
