@@ -7,7 +7,9 @@
 
 use bolt::{ItemCallback, Reader, Source};
 use cli::{Call, Exit};
-use server::offline::{StoppedMember, not_a_database};
+use server::offline::{
+    HASH_BYTES, StoppedMember, bytes_after_database, hash_error, not_a_database,
+};
 use server::{Fatal, Layout};
 use std::error::Error;
 use std::fs::{File, Metadata};
@@ -273,6 +275,18 @@ pub(crate) fn open_file(
     reader.map_err(|error| database_error(path, &error))
 }
 
+/// Checks a snapshot file against the SHA-256 hash at its end. A file without one, such as a copy of a database, passes.
+fn check_hash(path: &Path) -> Result<(), FileError> {
+    match bytes_after_database(path).map_err(|error| read_error(&error))? {
+        0 => return Ok(()),
+        HASH_BYTES => {}
+        _ => return Err(damage(&format!("{} does not end with a whole hash", path.display()))),
+    }
+    let mismatch = hash_error(path, &mut |_| ()).map_err(|error| read_error(&error))?;
+    // The caller adds its own remedy.
+    mismatch.map_or(Ok(()), |text| Err(damage(text.trim_end_matches("; use another copy"))))
+}
+
 fn is_empty(path: &Path) -> bool {
     std::fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && metadata.len() == 0)
 }
@@ -286,7 +300,7 @@ pub(crate) fn with_remedy(path: &Path, error: FileError) -> Exit {
 }
 
 impl Database {
-    /// Opens a file, or the database of a data directory.
+    /// Opens a file, or the database of a data directory. Fails for a snapshot whose hash is wrong.
     pub(crate) fn open(call: &Call, path: &Path) -> Result<Database, Exit> {
         Self::open_without_remedy(call, path).map_err(|error| with_remedy(path, error))
     }
@@ -310,6 +324,10 @@ impl Database {
         }
         let path = if is_dir { etcd_database_path(path) } else { path.to_owned() };
         let content = Content::File(open_file(call, &path, Access::Read)?);
+        // etcd changes the database in its directory, so a hash that was copied with it is outdated.
+        if !is_dir {
+            check_hash(&path)?;
+        }
         Ok(Database { path, content })
     }
 

@@ -8,7 +8,7 @@ use cli::{Call, Exit, path, size};
 use raftpb::Entry;
 use raftpb::wal::Snapshot;
 use server::Layout;
-use server::offline::{HASH_BYTES, bytes_after_database, hash_error, not_a_database};
+use server::offline::{has_hash, not_a_database};
 use std::path::{Path, PathBuf};
 use vfs::OsFs;
 
@@ -35,7 +35,7 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
     // `report` prints the remedy, so the errors do not contain it.
     let mut lacks_hash = false;
     let read = Database::open_without_remedy(call, &path).and_then(|mut database| {
-        lacks_hash = path.is_file() && !check_hash(&path)?;
+        lacks_hash = path.is_file() && !has_hash(&path).map_err(|error| read_error(&error))?;
         status::read(&mut database)
     });
     let summary = read.map(|status| {
@@ -102,21 +102,6 @@ fn check_received(call: &Call, file: &Path) -> Result<String, FileError> {
         _ => Database::open_without_remedy(call, file)?,
     };
     status::read(&mut database).map(|status| summarize(&status))
-}
-
-/// Checks a snapshot file against the SHA-256 hash at its end. Returns false if it has none, like a copy of a database.
-fn check_hash(path: &Path) -> Result<bool, FileError> {
-    match bytes_after_database(path).map_err(|error| read_error(&error))? {
-        0 => return Ok(false),
-        HASH_BYTES => {}
-        _ => {
-            let text = format!("{} does not end with a whole hash", path.display());
-            return Err(damage(&text));
-        }
-    }
-    // `hash_error` hashes the whole file, and describes a mismatch. The closure ignores the progress.
-    let mismatch = hash_error(path, &mut |_| ()).map_err(|error| read_error(&error))?;
-    mismatch.map_or(Ok(true), |text| Err(damage(&text)))
 }
 
 /// Checks the whole log in `dir`, and reads the entries that the next start of the member reads. Returns a summary.

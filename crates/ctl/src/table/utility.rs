@@ -1,7 +1,7 @@
 //! The flags that all commands accept, and the commands for locks, elections, mirrors, load checks and help.
 
 use crate::command::Command;
-use crate::commands::{block_on, check, help, lock, mirror, options, version};
+use crate::commands::{block_on, check, lock, mirror, options, version};
 use crate::flag::Flag;
 use crate::flag::Kind;
 
@@ -189,6 +189,3 @@ pub(super) static CHECK: Command = Command::group(
 
 pub(super) static OPTIONS: Command =
     Command::leaf(options, "options", "", "Lists the flags that all commands accept");
-
-pub(super) static HELP: Command =
-    Command::leaf(help, "help", "[command]", "Prints the help page of a command");

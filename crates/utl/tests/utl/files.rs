@@ -5,7 +5,7 @@ use backend::{KeyValue, Revision, RevisionKey};
 use bolt::{ItemCallback, PageBytes, Source, write_image};
 use std::fs;
 use std::io::Write as _;
-use std::os::unix::process::ExitStatusExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
@@ -88,6 +88,38 @@ fn a_snapshot_that_ends_within_its_hash_is_damaged() {
         let error = error_of(folder.path(), "verify", "cut");
         assert!(error.contains("database: damaged: "), "{error}");
         assert!(error.contains("cut does not end with a whole hash"), "{error}");
+    }
+}
+
+#[test]
+fn each_reader_rejects_a_snapshot_with_a_wrong_hash() {
+    let folder = tempfile::tempdir().unwrap();
+    let commands = ["snapshot status", "hashkv", "verify", "dump-db hash", "dump-db list-bucket"];
+    for (hash_bytes, cause) in [(32, "expected sha256"), (31, "does not end with a whole hash")] {
+        fs::write(folder.path().join("file"), [image(), vec![7; hash_bytes]].concat()).unwrap();
+        for command in commands {
+            let error = error_of(folder.path(), command, "file");
+            assert!(error.contains(cause) && error.contains("another copy"), "{command}: {error}");
+        }
+    }
+
+    fs::write(folder.path().join("file"), image()).unwrap();
+    for command in commands {
+        let mut program = Command::new(env!("CARGO_BIN_EXE_quorateutl"));
+        program.current_dir(folder.path()).args(command.split(' ')).arg("file");
+        assert!(program.output().unwrap().status.success(), "{command} needs no hash");
+    }
+}
+
+#[test]
+fn help_prints_the_page_of_a_command() {
+    for name in ["quorateutl", "etcdutl"] {
+        let output = |words: [&str; 3]| {
+            Command::new(env!("CARGO_BIN_EXE_quorateutl")).arg0(name).args(words).output().unwrap()
+        };
+        let page = output(["help", "snapshot", "restore"]);
+        assert!(page.status.success(), "{page:?}");
+        assert_eq!(page, output(["snapshot", "restore", "--help"]));
     }
 }
 
