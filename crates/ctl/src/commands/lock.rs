@@ -13,13 +13,21 @@ use api::mvccpb::event::EventType;
 use client::Client;
 use client::concurrency::{CancelReason, Session};
 use client::internal::{QueueEntry, steps};
+use std::convert::Infallible;
 use std::ffi::OsStr;
+use std::future::pending;
 use std::os::unix::ffi::OsStrExt as _;
+use std::pin::pin;
 use std::process::Stdio;
+use std::time::Duration;
+use tokio::sync::Notify;
 
 /// The time to live of a candidate's session, in seconds. If the leader's process is killed, the next candidate leads
 /// after this time at the latest.
 const ELECTION_TTL: i64 = 60;
+
+/// The pause between two series of renewals. It is shorter than any time to live.
+const RENEWAL_PAUSE: Duration = Duration::from_millis(200);
 
 pub(crate) async fn lock(call: &mut Call) -> Result<(), Exit> {
     let Some((name, program)) = call.args.split_first() else {
@@ -58,32 +66,86 @@ async fn lock_with(
     // The program's standard input is empty (`Stdio::null`).
     // Compat: `stop` is not awaited while the program runs. So a SIGINT or SIGTERM has no effect unless the program
     // receives it too.
-    let mut is_lost = false;
-    let terminate = async {
-        tokio::select! {
-            _ = session.lost() => {}
-            () = deletion(client, &queue_entry.key, revision) => {}
+    let terminate = Notify::new();
+    let mut state = LockState::Held;
+    let supervise = async {
+        let mut deleted = pin!(deletion(client, &queue_entry.key, revision));
+        state = tokio::select! {
+            biased;
+            () = &mut deleted => LockState::Lost,
+            _ = session.lost() => LockState::Uncertain,
+        };
+        // Compat: commands that were written for etcdctl do not expect a signal.
+        let sends_signal = !is_etcd_program(call.program);
+        call.io.print_error(&loss_note(state, sends_signal));
+        if sends_signal {
+            terminate.notify_one();
         }
-        is_lost = true;
-        if is_etcd_program(call.program) {
-            // Compat: commands that were written for etcdctl do not expect a signal.
-            call.io.print_error(
-                "Note: the lock is lost, and other clients can acquire it while the command runs",
-            );
-            std::future::pending::<()>().await;
+
+        if state == LockState::Uncertain {
+            tokio::select! {
+                () = deleted => state = LockState::Lost,
+                never = resume_renewals(client, session.lease()) => match never {},
+            }
         }
-        call.io.print_error("Note: the lock is lost, so the command receives SIGTERM");
+        pending::<Infallible>().await
     };
-    let ended = subprocess::run_until(program, env, Stdio::null(), terminate).await;
+    let ended = tokio::select! {
+        ended = subprocess::run_until(program, env, Stdio::null(), terminate.notified()) => ended,
+        never = supervise => match never {},
+    };
+
     let lost = || Exit::error("the lock was lost while the command ran");
-    if is_lost {
+    if state == LockState::Lost {
         return Err(lost());
     }
+    let was_held = release(client, &queue_entry).await;
+    if state == LockState::Uncertain {
+        let context =
+            |why: &str| format!("the lock may have been lost while the command ran: {why}");
+        let was_held = was_held.map_err(|exit| exit.map_text(context))?;
+        return if was_held { Ok(ended?) } else { Err(lost()) };
+    }
     // Compat: as in etcdctl, `lock` fails if the deletion fails, and prefers the program's error.
-    let unlocked = client.delete(queue_entry.key).await;
     ended?;
     // The program can exit before the loss is noticed.
-    if unlocked?.deleted == 0 { Err(lost()) } else { Ok(()) }
+    if was_held? { Ok(()) } else { Err(lost()) }
+}
+
+/// The client's knowledge of its lock while the program runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LockState {
+    Held,
+    /// A renewal has failed. Other clients may have the lock, unless the cluster was down: a new leader gives each lease its
+    /// full time again.
+    Uncertain,
+    /// The key was deleted.
+    Lost,
+}
+
+fn loss_note(state: LockState, sends_signal: bool) -> String {
+    let event = match state {
+        LockState::Lost => "the lock is lost",
+        _ => "the lease was not renewed, and the lock may be lost",
+    };
+    match sends_signal {
+        true => format!("Note: {event}, so the command receives SIGTERM"),
+        false => format!("Note: {event}, so other clients can acquire it while the command runs"),
+    }
+}
+
+/// Renews a lease that its session has given up. Otherwise, it would expire soon after the cluster has returned.
+async fn resume_renewals(client: &Client, lease: i64) -> Infallible {
+    loop {
+        client.keep_alive(lease).lost().await;
+        tokio::time::sleep(RENEWAL_PAUSE).await;
+    }
+}
+
+/// Deletes the key of a lock. Returns true if it has existed without interruption, so that no other client has had the lock.
+async fn release(client: &Client, queue_entry: &QueueEntry) -> Result<bool, Exit> {
+    let deleted = client.delete(queue_entry.key.clone()).prev_kv().await?.prev_kvs;
+    Ok(deleted.first().is_some_and(|kv| kv.create_revision == queue_entry.revision))
 }
 
 /// Completes when a key is deleted after `revision`. Never completes if the watch fails.
@@ -95,7 +157,7 @@ async fn deletion(client: &Client, key: &[u8], revision: i64) {
             }
         }
     }
-    std::future::pending().await
+    pending().await
 }
 
 /// Returns the result of `waiting`, which acquires a lock or wins an election. If the session is lost first, fails at
@@ -186,16 +248,14 @@ mod tests {
     use fake_server::{FakeServer, Outcome};
     use nix::sys::stat::Mode;
     use std::fs::File;
-    use std::time::Duration;
     use tokio::task::{spawn_blocking, yield_now};
     use tokio::time::{advance, sleep, timeout};
 
-    /// Runs `lock` with a program that runs until the test closes a pipe, and calls `lose` while it runs. Then closes the
-    /// pipe, after the time `delay`. Returns the result and the notes.
-    async fn lose_lock(
+    /// Runs `lock` with a program that runs until the test closes a pipe, which happens after `action`. Returns the result
+    /// and the notes.
+    async fn lock_during(
         name: &'static str,
-        lose: impl FnOnce(&FakeServer) -> i64,
-        delay: Duration,
+        action: impl AsyncFnOnce(&FakeServer),
     ) -> (Result<(), Exit>, String) {
         let folder = tempfile::tempdir().expect("the temporary folder is created");
         let pipe = folder.path().join("pipe");
@@ -213,15 +273,68 @@ mod tests {
                 .await
                 .expect("the task does not panic")
                 .expect("the program reads the pipe");
-            lose(&server);
-            advance(delay).await;
-            // The yields let `lock_with` notice the loss before the program exits.
-            for _ in 0..1000 {
-                yield_now().await;
-            }
+            action(&server).await;
             drop(writer);
         };
         (tokio::join!(locking, losing).0, errors.text())
+    }
+
+    /// Advances the paused clock, which stands still while a program runs. The yields let `lock_with` react.
+    async fn pass(time: Duration) {
+        advance(time).await;
+        for _ in 0..1000 {
+            yield_now().await;
+        }
+    }
+
+    /// Calls `lose` while the program of `lock` runs, and lets the program exit after the time `delay`.
+    async fn lose_lock(
+        name: &'static str,
+        lose: impl FnOnce(&FakeServer) -> i64,
+        delay: Duration,
+    ) -> (Result<(), Exit>, String) {
+        lock_during(name, async |server: &FakeServer| {
+            lose(server);
+            pass(delay).await;
+        })
+        .await
+    }
+
+    /// Stops the server for longer than the lease's time to live.
+    async fn outage(server: &FakeServer) {
+        server.stop();
+        pass(Duration::from_secs(90)).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lock_that_outlasts_a_restart_is_renewed_and_released() {
+        let (ended, notes) = lock_during("etcdctl", async |server: &FakeServer| {
+            outage(server).await;
+            let earlier_renewals = server.times("LeaseKeepAlive").len();
+            server.resume();
+            for _ in 0..10 {
+                pass(Duration::from_secs(1)).await;
+            }
+            assert!(server.times("LeaseKeepAlive").len() > earlier_renewals);
+        })
+        .await;
+        assert!(ended.is_ok() && notes.contains("may be lost"), "{ended:?}: {notes}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_an_outage_only_the_original_key_proves_the_lock() {
+        let (ended, _) = lock_during("etcdctl", outage).await;
+        assert!(ended.is_err_and(|exit| exit.text.contains("may have been lost")));
+
+        // The compaction hides the deletion from the watch.
+        let (ended, _) = lock_during("etcdctl", async |server: &FakeServer| {
+            outage(server).await;
+            server.delete("k/1");
+            server.compact(server.put("k/1", ""));
+            server.resume();
+        })
+        .await;
+        assert_eq!(ended, Err(Exit::error("the lock was lost while the command ran")));
     }
 
     #[tokio::test(start_paused = true)]
