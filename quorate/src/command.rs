@@ -27,7 +27,7 @@ pub fn run(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
         return Some(print(&version()));
     }
     if command == "help" {
-        return Some(print(&help_for(args.next())));
+        return Some(print(&help_for(args)));
     }
     // Show only warnings, in a format for users, if the command prints its own messages.
     let warnings =
@@ -50,14 +50,17 @@ pub fn run(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     Some(program.main())
 }
 
-/// Returns the help of a sub-command. Returns the server's help if `command` is missing or unknown.
-fn help_for(command: Option<OsString>) -> String {
-    let command = command.unwrap_or_default();
-    let command = command.to_string_lossy();
+/// Returns the help of the sub-command that `words` name. Returns the server's help if it is missing or unknown.
+fn help_for(words: impl Iterator<Item = OsString>) -> String {
+    let words = Vec::from_iter(words.map(|word| word.to_string_lossy().into_owned()));
+    let command = words.first().map_or("", String::as_str);
     if command == "check" {
         return check::HELP.to_owned();
     }
-    let help = |program| run_and_capture_output(program, "quorate", &[&command, "--help"]).ok();
+    // Only names of commands are passed on: after `--`, the flag would be an argument, and the command would run.
+    let names_only = words.iter().map(String::as_str).take_while(|word| !word.starts_with('-'));
+    let line = Vec::from_iter(names_only.chain(["--help"]));
+    let help = |program| run_and_capture_output(program, "quorate", &line).ok();
     let program =
         [OFFLINE, PROXY].into_iter().find(|program| names(*program).any(|name| name == command));
     program.and_then(help).unwrap_or_else(config::help)
@@ -89,12 +92,14 @@ mod tests {
 
     #[test]
     fn help_is_that_of_the_named_command() {
-        let first_line =
-            |command: &str| help_for(Some(command.into())).lines().next().map(str::to_owned);
+        let first_line = |line: &str| {
+            help_for(line.split(' ').map(OsString::from)).lines().next().map(str::to_owned)
+        };
         assert!(
             first_line("export").is_some_and(|line| line.starts_with("Creates a data directory"))
         );
         assert!(first_line("gateway").is_some_and(|line| line.starts_with("Forwards connections")));
+        assert_ne!(first_line("gateway start"), first_line("gateway"));
         assert_eq!(first_line("").as_deref(), Some("Usage:"));
         assert_eq!(hint("exprt").as_deref(), Some("did you mean quorate export?"));
         assert_eq!(hint("run"), None);

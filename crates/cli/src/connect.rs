@@ -21,6 +21,13 @@ const REQUEST_MAX: usize = 2 << 20;
 /// Valid environment variables that do not belong to a flag.
 const OTHER_VARIABLES: [&str; 3] = ["ETCDCTL_API", "ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
 
+/// The cause of a timeout if the member has replied that it is cut off.
+const NO_QUORUM_FOR_LOGIN: &str = "the member has no quorum, so it cannot check a password. Start the other members, or use a \
+    client certificate instead of --user. To keep its data without one, stop the member, and copy its data directory";
+
+const NO_RESPONSE_TO_LOGIN: &str = "the login got no response within --dial-timeout. Check the network, and that the member has \
+    a quorum, without which it cannot check a password";
+
 /// Flags whose values are never printed.
 const SECRETS: [&str; 3] = ["auth-jwt-token", "password", "user"];
 
@@ -266,13 +273,24 @@ impl Call {
     /// Connects, and logs in if there is a user.
     pub async fn connect_with(&self, config: Config) -> Result<Client, Exit> {
         let client = config.connect().map_err(Exit::from)?;
-        match tokio::time::timeout(self.dial_timeout(), client.log_in()).await {
-            Ok(Ok(())) => Ok(client),
-            // 2 is the exit code for a failed connection.
-            Ok(Err(error)) => Err(Exit::from(error).with_code(2)),
-            Err(_) => Err(Exit::bad_connection("context deadline exceeded")),
-        }
+        let login = client::internal::log_in_within(&client, self.dial_timeout()).await;
+        login.map(|()| client).map_err(login_exit)
     }
+}
+
+/// Converts the error of a login. A timeout always gets a cause, because it would look like a fault of the network.
+fn login_exit(error: client::Error) -> Exit {
+    let is_timeout = matches!(error, client::Error::TimedOut { .. });
+    // 2 is the exit code for a failed connection.
+    let mut exit = Exit::from(error).with_code(2);
+    match &exit.cause {
+        Some(cause) if cause.contains(api::NOT_EXECUTED) => {
+            exit.cause = Some(NO_QUORUM_FOR_LOGIN.to_owned());
+        }
+        None if is_timeout => exit.cause = Some(NO_RESPONSE_TO_LOGIN.to_owned()),
+        _ => {}
+    }
+    exit
 }
 
 /// Returns the name of the variable that sets a flag.

@@ -3,14 +3,33 @@
 //! In this file, `program` is the name under which the program was started, and a `path` lists the commands from the
 //! root (`path[0]`) to the command that the page describes. The flags of the root are the global flags.
 
-use crate::command::{Command, accepted_flags, exists_in, full_name};
+use crate::command::{Call, Command, accepted_flags, exists_in, full_name};
+use crate::exit::Exit;
 use crate::flag::{Flag, Kind};
-use crate::parse::subcommands;
+use crate::parse::{find_command, subcommands};
 use std::fmt::Write as _;
 
 /// The text that tells where the manual is, for the root command of a program.
 pub const MANUAL: &str = "The manual starts at share/doc/quorate/README.md in the installation, which is /usr for the\n\
     Debian package. Messages cite its page tls.md as docs/tls.md.";
+
+/// The command `help`, for the root of a program.
+pub static HELP: Command =
+    Command::leaf(help, "help", "[command]", "Prints the help page of a command");
+
+/// Prints the help page of the command that the arguments name. Compat: for an unknown command, prints the usage to standard
+/// error, and still succeeds.
+fn help(call: &mut Call) -> Result<(), Exit> {
+    let root = call.path[0];
+    if let Ok((path, _)) = find_command(call.program, root, &call.args) {
+        return call.io.print(page(call.program, &path));
+    }
+    let topics: Vec<String> =
+        call.args.iter().map(|word| format!("`{}`", String::from_utf8_lossy(word))).collect();
+    call.io.print_error(&format!("Unknown help topic [{}]", topics.join(" ")));
+    call.io.print_error(&usage(call.program, &[root]));
+    Ok(())
+}
 
 fn push(page: &mut String, text: std::fmt::Arguments<'_>) {
     page.write_fmt(text).expect("writing to a string does not fail");

@@ -259,10 +259,16 @@ impl Caller {
         });
         match result.await {
             Err(Error::TimedOut { timeout: limit, cause }) => {
-                Err(Error::TimedOut { timeout: limit, cause: cause.or(last_error) })
+                Err(Error::TimedOut { timeout: limit, cause: last_error.or(cause) })
             }
             result => result,
         }
+    }
+
+    /// Like [`Caller::log_in`], but waits at most for `limit`.
+    pub(crate) async fn log_in_within(&self, limit: Duration) -> Result<()> {
+        let timeout = Some(self.timeout.map_or(limit, |timeout| timeout.min(limit)));
+        Caller { timeout, ..self.clone() }.log_in().await
     }
 
     /// Returns true if a request that no member has processed may succeed at another member, or later.

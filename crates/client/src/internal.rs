@@ -1,7 +1,8 @@
 //! The parts that only Quorate's own crates use. Any release can change them.
 
-use crate::Config;
+use crate::{Client, Config};
 use net::{Dialer, TlsOptions};
+use std::time::Duration;
 
 pub use crate::concurrency::queue::QueueEntry;
 pub use crate::concurrency::store::{Events, Store};
@@ -21,6 +22,14 @@ pub mod steps {
 /// If a certificate or a key cannot be read.
 pub fn http1_dialer(config: &Config) -> Result<Dialer, net::Error> {
     Ok(Dialer::new(&config.tls_options())?.with_proxy(config.proxy.clone()))
+}
+
+/// Logs in like [`Client::log_in`], but waits at most for `limit`.
+///
+/// # Errors
+/// Those of [`Client::log_in`]. Unlike a timer around that call, a timeout contains its cause.
+pub async fn log_in_within(client: &Client, limit: Duration) -> crate::Result<()> {
+    client.caller().log_in_within(limit).await
 }
 
 /// Returns the files for TLS.

@@ -40,6 +40,7 @@ pub(crate) static ROOT: Command = {
             &HASHKV,
             &VERSION_COMMAND,
             &COMPLETION,
+            &cli::help::HELP,
             &MIGRATE,
             &VERIFY,
             &SALVAGE,
@@ -55,7 +56,7 @@ pub(crate) static ROOT: Command = {
     root.topics = &[
         ("Backups", &["snapshot"]),
         ("Data directories", &["defrag", "migrate", "hashkv"]),
-        ("More", &["completion", "version"]),
+        ("More", &["completion", "version", "help"]),
     ];
     root
 };
@@ -117,7 +118,9 @@ static SNAPSHOT: Command = Command::group(
             "<file>",
             "Prints hash, revision, number of keys and size",
         )
-        .details("It reads the whole database, but does not check the hash at the end of the file. `quorateutl verify` does."),
+        .details(
+            "It reads the whole database, and fails if the hash at the end of the file is wrong.",
+        ),
     ],
 );
 
@@ -148,7 +151,7 @@ static SALVAGE: Command = Command::leaf(
 .examples(&["salvage /var/lib/etcd /mnt/new/etcd # the server must be stopped"])
 .flags(&[
     Flag::text("wal-dir", "directory of the old log, if it is not in the data directory"),
-    Flag::new("bump-revision", Kind::Uint, "1000000000", "number to add to the revision"),
+    Flag::new("bump-revision", Kind::Uint, "1000000000", "if set, is added to the revision, instead of using the clock"),
     Flag::switch("allow-no-auth", "turns authentication off if its setting or root is lost"),
 ])
 .only_in_quorate();

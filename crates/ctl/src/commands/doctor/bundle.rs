@@ -1,10 +1,12 @@
 //! `doctor --bundle`: an archive for a support request. The members remove the secrets from their flags and warnings.
+//! URLs with passwords can appear in any text, such as the list of members or a finding, so `pack` hides them in all files.
 
 use crate::Exit;
 use api::quoratepb::FactsResponse;
 use doctor::{Access, Cluster, Member, Report};
 use flate2::write::GzEncoder;
 use futures_util::future::join_all;
+use logger::without_user_info;
 use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -35,7 +37,8 @@ pub(super) async fn archive(
         join_all(cluster.members.iter().map(|member| member_files(access, member, with_keys)))
             .await;
     for (member, own) in cluster.members.iter().zip(of_members) {
-        let name = member.name().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        let name =
+            without_user_info(&member.name()).replace(|c: char| !c.is_ascii_alphanumeric(), "-");
         files.extend(
             own.into_iter()
                 .map(|(file, content)| (format!("{name}-{:x}/{file}", member.info.id), content)),
@@ -94,6 +97,8 @@ async fn member_files(
     );
     let (mut status, mut facts) = (found.status.clone(), found.facts.clone().unwrap_or_default());
     status.errors.iter_mut().filter(|_| !with_keys).for_each(|error| *error = without_keys(error));
+    // A setting can contain a password, which could be guessed from its hash.
+    facts.setting_hashes.clear();
     if !with_keys {
         facts = FactsResponse { status: None, effects: Vec::new(), rules: Vec::new(), ..facts };
     }
@@ -110,9 +115,18 @@ async fn member_files(
     files
 }
 
+/// Treats each line separately, so that an `@` in a later line does not hide the text before it.
+fn without_passwords(text: &[u8]) -> Vec<u8> {
+    let text = String::from_utf8_lossy(text);
+    String::from_iter(text.split_inclusive('\n').map(without_user_info)).into()
+}
+
 fn pack(files: &[(String, Vec<u8>)]) -> std::io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), flate2::Compression::default()));
     for (name, content) in files {
+        // Profiles are binary, and contain only the names of functions and of their files.
+        let content =
+            if name.ends_with(".pprof") { content.clone() } else { without_passwords(content) };
         let mut header = tar::Header::new_gnu();
         header.set_size(content.len() as u64);
         header.set_mode(0o600);

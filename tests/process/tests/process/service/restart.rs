@@ -146,6 +146,19 @@ async fn tools_examine_a_member_that_has_not_caught_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_names_the_missing_quorum() {
+    let (cluster, alone) = cluster_with_old_member().await;
+    block_in_place(|| {
+        for words in ["endpoint status", "snapshot save backup --allow-old"] {
+            let words = format!("--user=root:secret --dial-timeout=1s {words}");
+            let output = output_of(&cluster.members[alone], "quoratectl", &words);
+            let errors = String::from_utf8_lossy(&output.stderr);
+            assert!(errors.contains("the member has no quorum"), "{output:?}");
+        }
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiting_clients_do_not_delay_a_stop() {
     let (mut cluster, alone) = cluster_with_old_member().await;
     let member = &mut cluster.members[alone];
