@@ -84,6 +84,10 @@ fn check(raw: &RawSettings, report: &mut Report) -> Result<()> {
     });
     let outputs = Vec::from_iter(log_files);
     let mut settings = config::check(raw)?;
+    if let Some(audit) = &settings.audit {
+        // The text of this error already has its cause.
+        serve::check_audit_rules(audit).map_err(|error| anyhow::anyhow!("{error}"))?;
+    }
     let source = raw.file().unwrap_or("the flags and variables");
     report.add(
         Status::Passed,

@@ -89,8 +89,10 @@ impl Config {
     }
 
     fn check(self) -> Result<ServerSettings, Error> {
+        // The flag subjects the directory to the server's checks.
+        let data_dir = format!("--data-dir={}", self.data_dir.display());
         // `[]`: an embedded member ignores environment variables.
-        let action = parse(self.flags, []).map_err(Error::setting)?;
+        let action = parse([data_dir].into_iter().chain(self.flags), []).map_err(Error::setting)?;
         let Action::Run(raw) = action else {
             // The caller has set `help` or `version`, which are flags but not settings. Both are reported as `help`.
             return Err(Error::setting(FlagError::Unknown("help".to_owned())));

@@ -95,6 +95,7 @@ pub fn check(raw: &RawSettings) -> Result<ServerSettings, ConfigError> {
     let peer_urls = listen_urls(raw, Flag::ListenPeerUrls)?;
     let client_urls = listen_urls(raw, Flag::ListenClientUrls)?;
     let (config, gates) = member_config(raw)?;
+    crate::new_paths::check(raw, &config)?;
     let http_urls = optional_listen_urls(raw, Flag::ListenClientHttpUrls)?;
     let is_client_url = |url: &&Url| client_urls.iter().any(|client| client.address == url.address);
     if let Some(url) = http_urls.iter().find(is_client_url) {

@@ -18,6 +18,32 @@ pub struct Access {
     pub origins: BTreeSet<String>,
 }
 
+impl Access {
+    /// Returns true for `scheme://host` with an optional port, and for `file://`. The scheme can be any, because desktop
+    /// programs and extensions of browsers have their own.
+    #[must_use]
+    pub fn is_origin(text: &str) -> bool {
+        let is_name = |name: &str, punctuation: &str| {
+            let is_allowed =
+                |letter: char| letter.is_ascii_alphanumeric() || punctuation.contains(letter);
+            !name.is_empty() && name.chars().all(is_allowed)
+        };
+        let Some((scheme, authority)) = text.split_once("://") else { return false };
+        let authority = authority.trim_end_matches('/');
+        if authority.is_empty() {
+            return scheme.eq_ignore_ascii_case("file");
+        }
+
+        let host = match authority.rsplit_once(':') {
+            Some((host, port)) if port.parse::<u16>().is_ok() => host,
+            _ => authority,
+        };
+        let address = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        is_name(scheme, "+-.")
+            && address.map_or(is_name(host, "-._"), |address| is_name(address, ":."))
+    }
+}
+
 /// The settings of the console in the browser.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConsoleSettings {

@@ -435,6 +435,9 @@ fn convert(kind: Kind, key_path: &str, value: Value) -> Result<Value, FlagError>
         (_, Value::List(items)) if has_items => {
             Some(Value::Text(text_list(key_path, items.clone())?.join(",")))
         }
+        (_, Value::List(rules)) if key_path == "audit-log-rules" => {
+            Some(Value::Text(text_list(key_path, rules.clone())?.join("; ")))
+        }
         (Kind::Gates, Value::Map(gates)) => {
             let gate = |(name, value): (&String, &Value)| match value {
                 Value::Bool { is_on, .. } => Some(format!("{name}={is_on}")),

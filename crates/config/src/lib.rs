@@ -32,6 +32,7 @@ mod ignored;
 mod kind;
 mod logging;
 mod memory;
+mod new_paths;
 mod normalize;
 mod note;
 mod old_flags;

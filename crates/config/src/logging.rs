@@ -4,9 +4,9 @@
 //! Source: etcd `server/embed/config_logging.go`.
 
 use super::error::{ConfigError, Phase, verification_error};
-use super::normalize;
 use super::raw_settings::RawSettings;
 use super::table::Flag;
+use super::{new_paths, normalize};
 use crate::log::{self, Format, Output, Rotation, Severity};
 
 /// The name of systemd's journal in `--log-outputs`.
@@ -86,6 +86,9 @@ pub fn check_log(raw: &RawSettings) -> Result<log::Settings, ConfigError> {
     // Different names can mean the same file, which must receive each line only once.
     let mut outputs: Vec<Output> = Vec::new();
     for output in names.into_iter().map(output) {
+        if let Output::File(path) = &output {
+            new_paths::check_flag(raw, Flag::LogOutputs, path)?;
+        }
         if !outputs.contains(&output) {
             outputs.push(output);
         }

@@ -15,6 +15,7 @@ use super::{normalize, secrets};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 
 /// A map from each flag that was set to its value as text. Numbers are decimal, and booleans are `true` or `false`.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -26,6 +27,8 @@ pub struct RawSettings {
     pub(super) ignored: Vec<IgnoredSetting>,
     /// Whether any source sets `enable-v2`.
     pub(super) enables_v2: bool,
+    /// The paths of another machine that count as existing.
+    pub(super) assumed_paths: Vec<PathBuf>,
 }
 
 impl fmt::Debug for RawSettings {

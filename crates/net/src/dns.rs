@@ -3,18 +3,25 @@
 //!
 //! `hickory-resolver` parses `/etc/resolv.conf` and `/etc/hosts`, and sends the queries. The files are read for each
 //! lookup, and no reply is cached here.
+//!
+//! Invariant: the library receives only absolute names. Its own search has another order than Go's, so a short name could
+//! lead to another cluster than with etcd.
 
 use crate::text::decode_text_lossy;
 use hickory_resolver::config::{ResolveHosts, ResolverConfig, ResolverOpts};
 use hickory_resolver::lookup::Lookup;
-use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::proto::op::Query;
+use hickory_resolver::net::{DnsError, NetError, NoRecords};
+use hickory_resolver::proto::op::{Query, ResponseCode};
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::{Hosts, Resolver, system_conf};
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
+
+/// The limits of resolv.conf(5) for the number of name servers, and for the option `ndots`.
+const NAME_SERVERS_MAX: usize = 3;
+const NDOTS_MAX: usize = 15;
 
 /// An SRV record. It describes a single server; a service, such as `etcd-client`, has one record for each server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,7 +99,7 @@ async fn services_from(conf: &ResolvConf, service: &str, domain: &str) -> io::Re
     let name = format!("_{service}._tcp.{domain}");
     let failed = |error: io::Error| io::Error::new(error.kind(), format!("lookup {name}: {error}"));
     let records = match Name::from_str_relaxed(&name) {
-        Ok(name) => conf.look_up(name, RecordType::SRV).await.map_err(failed)?,
+        Ok(name) => conf.search(&name, RecordType::SRV).await.map_err(failed)?,
         // As in Go, an invalid name does not exist.
         Err(_) => Vec::new(),
     };
@@ -171,7 +178,16 @@ impl ResolvConf {
             .map_err(io::Error::other)
     }
 
-    fn new((config, mut options): (ResolverConfig, ResolverOpts)) -> Self {
+    fn new((mut config, mut options): (ResolverConfig, ResolverOpts)) -> Self {
+        // As in Go, the domain of the machine's name counts only without a search list.
+        let own_domain = config.domain.take();
+        config.search.retain(|domain| !domain.is_root());
+        if config.search.is_empty() {
+            config.search.extend(own_domain);
+        }
+        config.name_servers.truncate(NAME_SERVERS_MAX);
+
+        options.ndots = options.ndots.min(NDOTS_MAX);
         // As in Go, queries always permit a reply above 512 bytes (RFC 6891), since a firewall may block DNS over TCP.
         options.edns0 = true;
         options.timeout = options.timeout.max(Duration::from_secs(1));
@@ -179,12 +195,43 @@ impl ResolvConf {
         Self { config, options }
     }
 
-    /// Returns the records of a name from the first name server that replies without an error, or an empty list if the
-    /// name does not exist.
+    /// Returns the absolute names for which `name` can stand, in Go's order.
+    fn candidates(&self, name: &Name) -> Vec<Name> {
+        if name.is_fqdn() {
+            return vec![name.clone()];
+        }
+        // A name that becomes too long is omitted.
+        let completed = self.config.search.iter().map(|domain| name.clone().append_domain(domain));
+        let mut names = Vec::from_iter(completed.flatten());
+
+        let mut absolute = name.clone();
+        absolute.set_fqdn(true);
+        let has_enough_dots = name.iter().count() > self.options.ndots;
+        names.insert(if has_enough_dots { 0 } else { names.len() }, absolute);
+        names
+    }
+
+    /// Returns the records of the first candidate for `name` that has some, or else the result of the last one.
+    ///
+    /// As in Go, a candidate gets all name servers and attempts before the next one is tried, also after an error.
+    async fn search(&self, name: &Name, record_type: RecordType) -> io::Result<Vec<RData>> {
+        let mut result = Ok(Vec::new());
+        for candidate in self.candidates(name) {
+            result = self.look_up(candidate, record_type).await;
+            if result.iter().flatten().any(|record| record.record_type() == record_type) {
+                break;
+            }
+        }
+        result
+    }
+
+    /// Returns the records of an absolute name from the first name server that replies without an error, or an empty list
+    /// if the name does not exist.
     ///
     /// Each name server gets a resolver of its own. A resolver for all of them either accepts the fastest reply, which
     /// can be that of a public server without the internal names, or spends its whole timeout on the first server.
     async fn look_up(&self, name: Name, record_type: RecordType) -> io::Result<Vec<RData>> {
+        assert!(name.is_fqdn(), "{name} is not absolute");
         let mut last_error = NetError::NoConnections;
         for _ in 0..self.options.attempts.max(1) {
             for server in &self.config.name_servers {
@@ -198,13 +245,20 @@ impl ResolvConf {
                 let resolver = builder.build().map_err(io::Error::other)?;
                 match resolver.lookup(name.clone(), record_type).await {
                     Ok(found) => return Ok(records_of(&found)),
-                    Err(error) if error.is_no_records_found() => return Ok(Vec::new()),
+                    Err(NetError::Dns(DnsError::NoRecordsFound(reply))) if !is_referral(&reply) => {
+                        return Ok(Vec::new());
+                    }
                     Err(error) => last_error = error,
                 }
             }
         }
         Err(io::Error::other(last_error.to_string()))
     }
+}
+
+/// Returns true if a name server has only named other servers, and so does not know whether the name exists (RFC 2308).
+fn is_referral(reply: &NoRecords) -> bool {
+    reply.response_code == ResponseCode::NoError && reply.soa.is_none() && reply.ns.is_some()
 }
 
 fn records_of(found: &Lookup) -> Vec<RData> {

@@ -44,7 +44,7 @@ mod vitals;
 pub use ::config;
 pub use ::grpc::Status;
 pub use audit::audited_put;
-pub use audit::{AuditError, RuleError};
+pub use audit::{AuditError, RuleError, check_audit_rules};
 pub use config::{discovery, log};
 pub use connection::{Api, Client};
 pub use grpc_service::GrpcService;

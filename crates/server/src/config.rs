@@ -59,6 +59,12 @@ impl Config {
         Duration::from_secs(5) + 2 * self.election_timeout()
     }
 
+    /// Returns the peer URLs that the operator has set. A restart can omit the flag.
+    pub(crate) fn explicit_peer_urls(&self) -> Option<&[String]> {
+        let is_default = self.advertise_peer_urls == [DEFAULT_PEER_URL];
+        (!is_default || self.bootstrap.names_default_peer_url).then_some(&self.advertise_peer_urls)
+    }
+
     /// Returns the election timeout.
     #[must_use]
     pub fn election_timeout(&self) -> Duration {
@@ -124,6 +130,8 @@ pub struct BootstrapConfig {
     pub stays_removed: bool,
     /// Whether the system chooses the port of each peer URL, so that no former peer can call this member.
     pub has_random_peer_port: bool,
+    /// Whether `--initial-advertise-peer-urls` is set, although to its default.
+    pub names_default_peer_url: bool,
     /// The time for which a learner that would promote itself leaves that to the program that has added it.
     pub promotion_delay: Duration,
     /// The name of a recovery whose replacement of the data directory is undone, or nothing.
@@ -144,6 +152,7 @@ impl Default for BootstrapConfig {
             waits_for_restore: true,
             stays_removed: true,
             has_random_peer_port: false,
+            names_default_peer_url: false,
             promotion_delay: Duration::ZERO,
             discarded_recovery: String::new(),
         }

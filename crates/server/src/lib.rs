@@ -60,6 +60,7 @@ pub use config::{Config, RepairMode};
 pub use damage::finding::Part as DamagedPart;
 pub use damage::repairs::{RepairStatus, Repairs};
 pub use data_dir::Layout;
+pub use data_dir::new_path::check_new_path;
 pub use error::{Error, Fatal};
 pub use go::format_duration as go_duration;
 pub use peer_api::PeerPaths;

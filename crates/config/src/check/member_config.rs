@@ -104,6 +104,8 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
                 .any(|flag| {
                     urls(raw, flag).is_ok_and(|urls| urls.iter().all(|url| url.ends_with(":0")))
                 }),
+            names_default_peer_url: raw.has(Flag::InitialAdvertisePeerUrls)
+                && advertise_peer_urls == Config::default().advertise_peer_urls,
             promotion_delay: duration(raw, Flag::PromotionDelay)?,
             discarded_recovery: raw.get(Flag::DiscardedRecovery).to_owned(),
             force_new_cluster: raw.is_on(Flag::ForceNewCluster),

@@ -334,6 +334,7 @@ fn values_of_another_type_are_accepted_if_their_meaning_is_certain() {
             "a=http://a:1,b=http://b:1",
         ),
         ("cors: [http://a, http://b]", Flag::Cors, "http://a,http://b"),
+        ("audit-log-rules:\n- log user=a,b\n- skip", Flag::AuditLogRules, "log user=a,b; skip"),
         ("host-whitelist: [a, b]", Flag::HostWhitelist, "a,b"),
         (
             "feature-gates: {InitialCorruptCheck: yes}",

@@ -4,7 +4,7 @@ use super::*;
 use hickory_resolver::config::NameServerConfig;
 use hickory_resolver::proto::op::{Message, ResponseCode};
 use hickory_resolver::proto::rr::Record;
-use hickory_resolver::proto::rr::rdata::{A, PTR, SRV};
+use hickory_resolver::proto::rr::rdata::{A, NS, PTR, SRV};
 use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, UdpSocket};
@@ -23,7 +23,11 @@ fn reply(query: &[u8], zone: Zone, is_udp: bool) -> Vec<u8> {
         reply.metadata.response_code = ResponseCode::ServFail;
     }
     for data in records.unwrap_or_default() {
-        reply.add_answer(Record::from_rdata(name.clone(), 60, data));
+        let record = Record::from_rdata(name.clone(), 60, data);
+        match record.record_type() {
+            RecordType::NS => reply.add_authority(record),
+            _ => reply.add_answer(record),
+        };
     }
     let bytes = reply.to_vec().unwrap();
     if is_udp && bytes.len() > size_max { reply.truncate().to_vec().unwrap() } else { bytes }
@@ -49,8 +53,6 @@ fn serve_at(socket: UdpSocket, zone: Zone) -> SocketAddr {
 fn conf_for(servers: &[SocketAddr]) -> ResolvConf {
     let file = b"search ns.test svc.test\noptions attempts:1 timeout:1";
     let mut conf = ResolvConf::parse(file).unwrap();
-    // The name of this machine must not add a search domain.
-    conf.config.domain = None;
     let servers = servers.iter().map(|address| {
         let mut server = NameServerConfig::udp_and_tcp(address.ip());
         server.connections.iter_mut().for_each(|connection| connection.port = address.port());
@@ -95,6 +97,38 @@ async fn name_servers_are_queried_in_order_until_one_replies() {
         serve(|_| Some(vec![srv("fourth.test", 0, 0)])).await,
     ]);
     assert_eq!(services_from(&conf, "etcd", "test.").await.unwrap()[0].host, "third.test");
+}
+
+#[test]
+fn short_names_are_completed_in_the_order_of_go() {
+    for (file, name, expected) in [
+        ("search a b", "x.y", "x.y. x.y.a. x.y.b."),
+        ("search a b\noptions ndots:2", "x.y", "x.y.a. x.y.b. x.y."),
+        ("search a b", "x.y.", "x.y."),
+        ("domain a\nsearch b", "x", "x.b. x."),
+        ("search a\ndomain b", "x", "x.b. x."),
+        ("search . a", "x", "x.a. x."),
+        ("", "x", "x.own. x."),
+        ("search .", "x", "x.own. x."),
+    ] {
+        let file = format!("nameserver 127.0.0.1\n{file}");
+        let (mut config, options) = system_conf::parse_resolv_conf(&file).unwrap();
+        config.domain = Some(Name::from_ascii("own").unwrap());
+        let names = ResolvConf::new((config, options)).candidates(&Name::from_ascii(name).unwrap());
+        assert_eq!(Vec::from_iter(names.iter().map(Name::to_ascii)).join(" "), expected, "{file}");
+    }
+}
+
+#[tokio::test]
+async fn all_name_servers_are_queried_before_the_next_domain() {
+    let failing: Zone =
+        |name| name.ends_with(".svc.test").then(|| vec![srv("other-cluster.test", 0, 0)]);
+    let referring: Zone = |_| Some(vec![RData::NS(NS(Name::from_ascii("a.test.").unwrap()))]);
+    let working: Zone = |name| {
+        Some(Vec::from_iter(name.ends_with(".ns.test").then(|| srv("own-cluster.test", 0, 0))))
+    };
+    let conf = conf_for(&[serve(failing).await, serve(referring).await, serve(working).await]);
+    assert_eq!(services_from(&conf, "etcd", "a").await.unwrap()[0].host, "own-cluster.test");
 }
 
 #[tokio::test]

@@ -57,6 +57,15 @@ pub enum AuditError {
     File(String),
 }
 
+/// Checks the rules of an audit log as a start does, without opening its file.
+///
+/// # Errors
+/// [`AuditError::Rules`].
+pub fn check_audit_rules(settings: &AuditSettings) -> Result<(), AuditError> {
+    Rules::parse(&settings.rules)?;
+    Ok(())
+}
+
 /// The audit log of a member.
 #[derive(Debug)]
 pub(crate) struct AuditLog {

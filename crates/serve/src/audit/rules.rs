@@ -215,7 +215,7 @@ impl Parser<'_> {
             "skip" => Rule::default(),
             other => return Err(format!("a rule must start with log or skip, not {other:?}")),
         };
-        while !self.skip_spaces().0.is_empty() && !self.accept(';') {
+        while !self.accept_end_of_rule()? {
             let (name, values) = self.condition()?;
             match &*name {
                 "user" => rule.users.extend(values),
@@ -233,6 +233,21 @@ impl Parser<'_> {
         Ok(Some(rule))
     }
 
+    /// Consumes the spaces after a word, and returns true if the rule ends there: with the text, at a semicolon, or before
+    /// a line that starts with `log` or `skip`. Other lines continue the rule.
+    fn accept_end_of_rule(&mut self) -> Result<bool, String> {
+        let spaces = self.take(self.0.len() - self.0.trim_start().len());
+        let word = self.0.split(|end: char| end == ';' || end.is_whitespace()).next();
+        match word.unwrap_or_default() {
+            "log" | "skip" if spaces.contains('\n') => Ok(true),
+            word @ ("log" | "skip") => {
+                Err(format!("{word} starts another rule: write a semicolon before it"))
+            }
+            word if word.starts_with(',') => Err("remove the space before the comma".to_owned()),
+            _ => Ok(self.0.is_empty() || self.accept(';')),
+        }
+    }
+
     /// Parses `name=value,value`.
     fn condition(&mut self) -> Result<(String, Vec<String>), String> {
         let length = self.0.find(|end: char| end == '=' || end == ';' || end.is_whitespace());
@@ -242,6 +257,11 @@ impl Parser<'_> {
         }
         let mut values = vec![self.value()?];
         while self.accept(',') {
+            if self.0.starts_with(char::is_whitespace) {
+                return Err(format!(
+                    "{name}= has a space after a comma: separate values only by commas, and conditions only by spaces"
+                ));
+            }
             values.push(self.value()?);
         }
         // `user=` stands for requests without a user. An empty value in a list is a superfluous comma.
@@ -326,6 +346,18 @@ mod tests {
     }
 
     #[test]
+    fn a_line_starts_a_rule_or_continues_it() {
+        let expected =
+            Rules::parse("log user=a method=Put; skip user=b; log").expect("valid rules");
+        for text in [
+            "log user=a method=Put\nskip user=b\nlog\n",
+            "log user=a\r\n  method=Put;\r\n\r\nskip user=b \r\n log",
+        ] {
+            assert_eq!(Rules::parse(text).as_ref(), Ok(&expected), "{text}");
+        }
+    }
+
+    #[test]
     fn the_first_matching_rule_decides() {
         let rules = "log user=alice method=reads; skip user=alice,bob; log method=range prefix=/s/";
         let check = |user, method, key, expected| {
@@ -384,7 +416,13 @@ mod tests {
             ("log; skip users=a", r#"rule 2: write user=, method= or prefix= instead of "users""#),
             ("log user", r#"rule 1: "user" has no value: write user=, method= or prefix="#),
             ("log prefix=", "rule 1: prefix= has an empty value"),
-            ("skip user=a, method=Put", "rule 1: user= has an empty value"),
+            ("skip user=a,; log", "rule 1: user= has an empty value"),
+            (
+                "skip user=a, method=Put",
+                "rule 1: user= has a space after a comma: separate values only by commas, and conditions only by spaces",
+            ),
+            ("skip user=a ,b", "rule 1: remove the space before the comma"),
+            ("log user=a skip", "rule 1: skip starts another rule: write a semicolon before it"),
             ("log prefix=\"a", "rule 1: \"a is not a valid JSON string"),
             ("log method=Ragne", r#"rule 1: there is no method "Ragne"; did you mean Range?"#),
             (

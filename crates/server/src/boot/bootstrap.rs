@@ -10,7 +10,8 @@
 //!   interrupted, and can safely be repeated.
 
 use crate::boot::{
-    etcd_directory, force_new_cluster, proven_commit, recover, restored, short_log, without_log,
+    etcd_directory, force_new_cluster, own_urls, proven_commit, recover, restored, short_log,
+    without_log,
 };
 use crate::booted::Booted;
 use crate::config::Config;
@@ -174,7 +175,8 @@ impl Files {
     }
 
     /// Loads raft. Before that, the log can change in two ways, and is then read again: it continues from a store that
-    /// is ahead of it, and `--force-new-cluster` appends the entries that remove the other members.
+    /// is ahead of it, and `--force-new-cluster` appends the entries that remove the other members. A recovered only
+    /// member also gets the peer URLs of its flag.
     pub(super) fn boot(
         mut self,
         config: &Config,
@@ -203,12 +205,17 @@ impl Files {
         let log_term = last_applied.map_or(self.start.record.term(), Entry::term);
         recover::check_same_history(dirs, &self.restored.machine, log_term)?;
         self.save_proven_commit()?;
-        if intent.is_forced() && self.term() > 0 {
+        let is_forced = intent.is_forced() && self.term() > 0;
+        if is_forced {
             let machine = &self.restored.machine;
             force_new_cluster::remove_others(config, machine, &mut self.wal, &self.contents, id)?;
             self.wal.close()?;
             drop(self.restored);
             self = Self::read(config, dirs)?;
+        }
+        let machine = &self.restored.machine;
+        if is_forced || own_urls::is_unused_restore(machine, &self.contents, id) {
+            own_urls::update(config, machine, &mut self.wal, &mut self.contents, id)?;
         }
         self.load_raft(config, dirs)
     }

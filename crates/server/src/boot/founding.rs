@@ -7,6 +7,7 @@ use super::auto_join::joining_file;
 use super::auto_join::search::Obstacle;
 use super::backup_listing::BackupListing;
 use crate::config::Config;
+use crate::data_dir::layout::INITIAL_SNAPSHOT;
 use crate::data_dir::{Dirs, Layout, log_failed_cleanup, remove_dir};
 use crate::error::Fatal;
 use crate::membership::decisions::{Reply, Start};
@@ -93,7 +94,7 @@ impl Founding {
     /// Creates the member's files from the snapshot, if there is one. An interrupted attempt leaves the member without data.
     pub(super) fn restore(&self, config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
         let Some(snapshot) = &self.snapshot else { return Ok(()) };
-        let unfinished = config.data_dir.join("initial-snapshot.tmp");
+        let unfinished = config.data_dir.join(INITIAL_SNAPSHOT);
         remove_dir(&*dirs.fs, &unfinished)?;
         let restore = Restore {
             snapshot,

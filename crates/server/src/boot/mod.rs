@@ -13,6 +13,7 @@ pub(crate) mod founding;
 mod history_record;
 pub(crate) mod network;
 pub(crate) mod opening;
+mod own_urls;
 pub mod preflight;
 mod proven_commit;
 mod recover;

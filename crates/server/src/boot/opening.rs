@@ -315,12 +315,14 @@ impl Opening {
     /// Rejects a start without a log if the members in the flags contradict it.
     fn check_first_start(&mut self, neighbours: &mut dyn Neighbours) -> Result<(), Fatal> {
         if self.disk.intent.first_start == FirstStart::Found {
-            let initial = InitialMembers::of_config(&self.disk.config)?;
-            join::check_new(
-                &self.disk.config,
-                &initial,
-                &neighbours.founders(&initial.other_urls())?,
-            )?;
+            let config = &self.disk.config;
+            let initial = InitialMembers::of_config(config)?;
+            let lists = neighbours.founders(&initial.other_urls())?;
+            join::check_new(config, &initial, &lists)?;
+            // A member with data has its id from there, and can be forced to continue alone.
+            if self.disk.facts.store == Store::Missing {
+                join::check_not_added(config, &initial, &lists)?;
+            }
         }
         self.check_force(None, BTreeSet::new(), neighbours)
     }

@@ -25,7 +25,7 @@
 //! | the directory has | condition | step |
 //! |---|---|---|
 //! | a new id that the member has not used yet | | `NewId` completes the change, then `Join` |
-//! | nothing | the state is `new` | `Found` creates the cluster. It refuses if a peer replies that this member has run before, or if it lists only itself and a peer opens a raft stream to it. It waits beside a backup, unless a peer already has this cluster |
+//! | nothing | the state is `new` | `Found` creates the cluster. It refuses if a peer replies that this member has run before or was added under another id, or if it lists only itself and a peer opens a raft stream to it. It waits beside a backup, unless a peer already has this cluster |
 //! | nothing | `existing` | `Join`, with the entry that an operator has added |
 //! | nothing | `auto` | `Search`. If a cluster replies, its leader adds a learner with a new id, in place of an earlier one at this URL; the member does `Join`, and promotes itself. If all listed members reply that they are empty, `Found`, with the data of `--initial-snapshot`, unless the backup has more, or cannot be listed. Otherwise `Wait` |
 //! | data, but no log | `existing` | `Refuse` |

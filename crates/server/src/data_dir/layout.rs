@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 /// The directory of a restore or an export, until it is complete. A separate log has a subdirectory with this name.
 pub(crate) const PARTIAL: &str = "member.partial";
 
+/// The directory in which a start restores `--initial-snapshot`, until that is complete.
+pub(crate) const INITIAL_SNAPSHOT: &str = "initial-snapshot.tmp";
+
 /// The start of the names of the stores that a leader has sent.
 pub(crate) const RECEIVED: &str = "store.received.";
 

@@ -10,6 +10,7 @@ pub(crate) mod history_file;
 pub(crate) mod install;
 pub(crate) mod layout;
 pub(crate) mod log;
+pub(crate) mod new_path;
 pub(crate) mod received_stores;
 pub(crate) mod removed_data;
 pub(crate) mod store;

@@ -1,6 +1,6 @@
 //! Requests to other members before the first start of a member. A member that joins an existing cluster gets its id
 //! from them, and its flags must match the membership ([`JoinedCluster::request`]). A member of a new cluster checks
-//! that it is really new ([`check_new`]).
+//! that it is really new ([`check_new`], [`check_not_added`]).
 //!
 //! Invariant: a member without a log never uses the id of a member that has been active. That member may have voted and
 //! acknowledged entries, and an emptied disk has no record of them ([`was_active`]). This can only be enforced if a
@@ -80,6 +80,39 @@ pub(crate) fn check_new(
     lists
         .iter()
         .try_for_each(|(members, version)| check_never_active(config, id, members, *version))
+}
+
+/// Checks that no other initial member expects this one in a running cluster: as a learner, or as a voter that has never
+/// started. `member add` gives such a member another id than the flags do.
+///
+/// A started voter with another id proves nothing, because a new cluster can replace an old one host by host.
+///
+/// # Errors
+/// [`Fatal::Refused`].
+pub(crate) fn check_not_added(
+    config: &Config,
+    initial: &InitialMembers,
+    lists: &[MemberList],
+) -> Result<(), Fatal> {
+    let own = initial.own_member();
+    let is_own_url =
+        |url: &String| own.peer_urls.contains(url) || config.advertise_peer_urls.contains(url);
+    let is_added = |member: &&Member| {
+        member.id != own.id
+            && (member.is_learner || !member.is_started())
+            && member.peer_urls.iter().any(is_own_url)
+    };
+    let mut members = lists.iter().flat_map(|(members, _)| members);
+    let Some(added) = members.find(is_added) else { return Ok(()) };
+
+    let reason = format!(
+        "this member would create a cluster of its own, but it was added to a running one, as the {} {:x} at {}. Start \
+         it with --initial-cluster-state=existing. To create a new cluster, first stop the members of that one",
+        if added.is_learner { "learner" } else { "voter" },
+        added.id,
+        added.peer_urls.join(",")
+    );
+    Err(Fatal::Refused { field: "initial-cluster-state", reason })
 }
 
 /// Returns true if a member may have voted or acknowledged entries. Another member has reported `member` and

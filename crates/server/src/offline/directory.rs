@@ -10,8 +10,9 @@
 
 use super::unfinished::Unfinished;
 use super::{Progress, ProgressCallback};
-use crate::data_dir::layout::{Layout, PARTIAL};
-use crate::data_dir::remove_dir;
+use crate::data_dir::layout::{INITIAL_SNAPSHOT, Layout, PARTIAL};
+use crate::data_dir::new_path::check_new_path;
+use crate::data_dir::{log_failed_cleanup, remove_dir};
 use crate::error::Fatal;
 use bolt::{ItemCallback, PageBytes, Source};
 use raftpb::{Entry, HardState, Snapshot};
@@ -44,6 +45,9 @@ const META_BYTES: usize = 80;
 
 /// A directory that an otherwise empty file system can contain, so it does not count as content.
 const LOST_AND_FOUND: &str = "lost+found";
+
+/// Maximum number of names in the error about a directory that is not empty.
+const LISTED_NAMES_MAX: usize = 10;
 
 limits::limit! {
     /// Bytes that are written to a new database between two syncs. One sync at the end would take long without a sign
@@ -111,7 +115,15 @@ impl NewMember<'_> {
                 "failed to remove the partly written data directory"
             );
         }
-        written
+        written?;
+
+        // Until now, the marker had to keep a start from creating an empty cluster.
+        for marker in joining_markers(self.data_dir) {
+            if fs.exists(&marker).unwrap_or(false) {
+                log_failed_cleanup(fs.remove(&marker).map_err(Fatal::disk(&marker)));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the directory in which the log is written before the member is complete. If `wal_dir` is below `member`,
@@ -181,8 +193,15 @@ impl NewMember<'_> {
     }
 }
 
-/// Rejects a `wal_dir` that is the same as `data_dir`, and directories that are not empty. `lost+found` and the
-/// `member.partial` of an interrupted run do not count. Segments that such a run has moved into `wal_dir` do count.
+/// Returns `member.joining`, and the name that it has while it is written.
+fn joining_markers(data_dir: &Path) -> [PathBuf; 2] {
+    let marker = Layout::new(data_dir, None).joining();
+    [marker.with_added_extension("tmp"), marker]
+}
+
+/// Rejects a `wal_dir` that is the same as `data_dir`, and directories that are not empty. `lost+found`, the markers of a
+/// start without data, and the remains of an interrupted restore do not count. Segments that such a restore has moved into
+/// `wal_dir` do count.
 pub(super) fn check_new(fs: &dyn Fs, data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), Fatal> {
     if wal_dir.is_some_and(|wal_dir| absolute(wal_dir) == absolute(data_dir)) {
         let reason =
@@ -191,19 +210,38 @@ pub(super) fn check_new(fs: &dyn Fs, data_dir: &Path, wal_dir: Option<&Path>) ->
     }
     let dirs = [("data-dir", Some(data_dir)), ("wal-dir", wal_dir)];
     for (field, dir) in dirs.into_iter().filter_map(|(field, dir)| Some((field, dir?))) {
-        let names = match fs.read_dir(dir) {
+        check_new_path(dir, |part| fs.exists(part).unwrap_or(false))
+            .map_err(|reason| Fatal::Setting { field, reason: format!("{field}: {reason}") })?;
+
+        let mut names = match fs.read_dir(dir) {
             Err(error) if error.is_not_found() => continue,
             names => names.map_err(Fatal::disk(dir))?,
         };
-        if names.iter().any(|name| name != PARTIAL && name != LOST_AND_FOUND) {
-            let dir = dir.display();
+        names.retain(|name| {
+            ![PARTIAL, INITIAL_SNAPSHOT, LOST_AND_FOUND].contains(&name.as_str())
+                && !joining_markers(data_dir).contains(&dir.join(name))
+        });
+        if !names.is_empty() {
             let reason = format!(
-                "{field} \"{dir}\" is not empty: use a new or empty directory, and start the server with that one"
+                "{field} \"{}\" is not empty: it has {}. Move that away, or use a new directory, and start the server \
+                 with that one",
+                dir.display(),
+                list_names(names)
             );
             return Err(Fatal::Setting { field, reason });
         }
     }
     Ok(())
+}
+
+fn list_names(mut names: Vec<String>) -> String {
+    names.sort();
+    let listed =
+        Vec::from_iter(names.iter().take(LISTED_NAMES_MAX).map(|name| go::shell_word(name)));
+    match names.len() - listed.len() {
+        0 => listed.join(", "),
+        more => format!("{}, and {more} more", listed.join(", ")),
+    }
 }
 
 /// Returns an absolute path. If the path is empty or the working directory is unknown, the path is unchanged.
@@ -424,9 +462,20 @@ mod tests {
             std::fs::create_dir_all(wal_dir.join(name)).expect("the directory is writable");
         }
         assert_eq!(check(), Ok(()), "leftovers of an interrupted run are ignored");
+        for name in ["member.joining", "member.joining.tmp", INITIAL_SNAPSHOT] {
+            std::fs::write(data_dir.join(name), "").expect("the directory is writable");
+        }
+        assert_eq!(check(), Ok(()), "leftovers of a start without data are ignored");
         std::fs::write(wal_dir.join("file"), "").expect("the directory is writable");
         let error = check().expect_err("the log directory has a file");
         assert!(error.starts_with("wal-dir ") && error.contains("is not empty"), "{error}");
+        for name in ["notes", "member.removed"] {
+            std::fs::write(data_dir.join(name), "").expect("the directory is writable");
+        }
+        let error = check().expect_err("the data directory has other files");
+        assert!(error.contains("it has member.removed, notes. Move"), "{error}");
+        let unexpanded = check_new(&OsFs, &dir.path().join("${NAME}"), None);
+        assert!(unexpanded.is_err_and(|error| error.to_string().contains("was not expanded")));
         let same = check_new(&OsFs, &data_dir, Some(&data_dir.join(".")))
             .map_err(|error| error.to_string());
         assert!(same.expect_err("both paths name one directory").contains("must differ from"));

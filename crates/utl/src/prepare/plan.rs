@@ -210,10 +210,17 @@ impl Plan {
             config.remove("auth-token");
         }
         let invalid = |error: config::ConfigError| Exit::error(error.text);
-        let raw = config::parse_file(&config.to_string(), CLUSTER_FILE).map_err(|error| {
+        let mut raw = config::parse_file(&config.to_string(), CLUSTER_FILE).map_err(|error| {
             let hint = error.hint().map(|hint| format!(": {hint}")).unwrap_or_default();
             Exit::from_error(&error).map_text(|text| format!("{text}{hint}"))
         })?;
+        // Only a host knows whether its paths exist, so its start judges those that the hosts already have.
+        for dir in &folder.host_folders {
+            let text = read_text(&dir.join(CONFIG_FILE))?.unwrap_or_default();
+            raw.assume_paths_of(&config::parse_file(&text, CONFIG_FILE).unwrap_or_default());
+        }
+        raw.check_new_path(folder.file.dir("config-dir").as_ref())
+            .map_err(|reason| Exit::error(format!("config-dir: {reason}")))?;
         config::check_log(&raw).map_err(invalid)?;
         let member = config::check(&raw).map_err(invalid)?.config;
         if member

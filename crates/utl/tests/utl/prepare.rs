@@ -51,6 +51,16 @@ fn changes_reach_their_hosts_and_any_one_host_rebuilds_the_folder() {
 }
 
 #[test]
+fn an_unusual_path_that_the_hosts_already_have_stays_valid() {
+    let folder = Folder::new();
+    folder
+        .run(r#"mkdir 'disk #1'; prepare --backup-to "$PWD/disk #1/a"; rmdir 'disk #1'"#)
+        .unwrap();
+    folder
+        .prints("echo 'leader-priority: 5' >>c/cluster.yml; prepare", "changed in leader-priority");
+}
+
+#[test]
 fn an_invalid_file_changes_no_host() {
     let folder = Folder::new();
     for (line, expected) in [
@@ -59,6 +69,9 @@ fn an_invalid_file_changes_no_host() {
         ("max-txn-ops: many", "max-txn-ops of type uint: write a whole number"),
         ("3/backup-interval: 1h", "from 10ms to 1m"),
         ("backup-to: gs://x", "must be a folder or s3"),
+        ("backup-to: ${BACKUPS}/store", "variable that was not expanded"),
+        ("config-dir: /etc/${NAME}", "variable that was not expanded"),
+        ("a/audit-log: \"/log/audit # all\"", "starts no comment"),
         ("log-level: loud", "loud"),
         ("max-txn-ops:5", "line "),
         ("name: x", "must differ"),

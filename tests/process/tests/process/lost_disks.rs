@@ -86,6 +86,46 @@ async fn an_emptied_member_that_lists_only_itself_founds_no_cluster_beside_its_p
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_added_learner_founds_no_cluster() {
+    if !require_quorate() {
+        return;
+    }
+    let mut members = crate::rejoin::prepare(2, 1);
+    start(&mut members[..1]);
+    fill(&members[0], 5, 10).await;
+    let added = client(&members[..1]).member_add([members[1].peer_url()], true).await;
+    added.expect("the learner is added");
+
+    let both = initial_cluster(&members);
+    let learner = &mut members[1];
+    learner.set_flags(&[&both]);
+    assert_predicted(learner, "--initial-cluster-state=existing");
+    assert_refused(learner, "it was added to a running one, as the learner");
+    assert!(!learner.data_dir().exists());
+
+    learner.add_flag("--initial-cluster-state=existing");
+    block_in_place(|| learner.restart());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mistyped_path_or_audit_rule_prevents_the_start() {
+    if !require_quorate() {
+        return;
+    }
+    let mut member = Server::prepare(&subject(), Options::without_sync());
+    for (flag, cause) in [
+        ("--wal-dir=log # fast disk", "starts no comment"),
+        ("--log-outputs=${NAME}.log", "variable that was not expanded"),
+        ("--audit-log-rules=skip user=a, b", "space after a comma"),
+    ] {
+        member.set_flags(&["--audit-log=audit.log", flag]);
+        assert_predicted(&member, cause);
+        assert_refused(&mut member, cause);
+        assert_eq!(fs::read_dir(member.folder()).expect("the folder exists").count(), 0, "{flag}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_searches_for_its_cluster_does_not_keep_another_from_founding_it() {
     if !require_quorate() {
         return;

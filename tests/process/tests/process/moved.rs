@@ -2,6 +2,7 @@
 
 use crate::http::client::get;
 use crate::rejoin::{client, initial_cluster, prepare, start, wait_for_log};
+use crate::restore::run;
 use crate::tls::Files;
 use quorate_process::proxy::{Fault, Proxy, RequestKind, Rule};
 use quorate_process::{
@@ -59,6 +60,41 @@ async fn a_moved_member_without_a_quorum_names_both_urls_and_the_remedy() {
     let remedy = format!("member update {id:x} --peer-urls={}", member.peer_url());
     wait_for_log(member, &remedy).await;
     assert!(member.log().lines().any(|line| line.contains(&remedy) && line.contains(&old)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovered_only_member_takes_the_url_of_its_flag_once() {
+    if !quorate_process::require_quorate() {
+        return;
+    }
+    let mut member = Server::start(&subject(), Options::without_sync());
+    run(&member, &format!("etcdctl --endpoints={} snapshot save backup", member.client_address()));
+    let (name, old) = (member.name().to_owned(), member.peer_url());
+    let identity =
+        format!("--name={name} --initial-cluster={name}={old} --initial-advertise-peer-urls={old}");
+    let listed_urls = async |member: &Server| {
+        let list = client(std::slice::from_ref(member)).members().await;
+        list.expect("the member serves").members.remove(0).peer_urls
+    };
+
+    for is_forced in [false, true] {
+        member.kill();
+        if is_forced {
+            member.add_flag("--force-new-cluster");
+        } else {
+            member.delete_data();
+            run(&member, &format!("etcdutl snapshot restore backup --data-dir=data {identity}"));
+        }
+        member.set_peer_address(free_address());
+        member.restart();
+        assert_eq!(listed_urls(&member).await, [member.peer_url()], "forced: {is_forced}");
+
+        let client = client(std::slice::from_ref(&member));
+        client.member_update(id(&member).await, [&old]).await.expect("the URL is unused");
+        member.kill();
+        member.restart();
+        assert_eq!(listed_urls(&member).await, [&*old], "forced: {is_forced}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

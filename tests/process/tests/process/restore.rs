@@ -62,6 +62,23 @@ async fn the_revisions_that_an_initial_snapshot_lacks_are_compacted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_or_an_export_replaces_the_marker_of_a_refused_start() {
+    let Some(mut server) = server_with_backup().await else { return };
+    server.stop();
+    for (dir, command) in [
+        ("restored", "quorate restore backup --data-dir"),
+        ("exported", "quorate export data"),
+        ("salvaged", "quorateutl salvage data"),
+    ] {
+        let path = server.folder().join(dir);
+        fs::create_dir(&path).expect("the folder is writable");
+        fs::write(path.join("member.joining"), "c1\n").expect("the folder is writable");
+        run(&server, &format!("{command} {dir}"));
+        assert!(path.join("member").exists() && !path.join("member.joining").exists(), "{dir}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_restore_can_be_skipped() {
     let Some(server) = server_with_backup().await else { return };
     for (dir, command) in [("a", "quorate restore"), ("b", "etcdutl snapshot restore")] {

@@ -173,6 +173,26 @@ async fn an_initial_member_without_client_urls_is_rejected_after_losing_its_data
     assert!(matches!(error, Fatal::Forgotten { .. }), "{error}");
 }
 
+#[test]
+fn only_an_added_member_at_the_own_url_prevents_a_new_cluster() {
+    let config = Config::default();
+    let initial = InitialMembers::of_config(&config).expect("the default is valid");
+    let own = initial.own_member();
+    let added = member(own.id ^ 1, &own.peer_urls[0]);
+    let started = Member { name: "a".to_owned(), ..added.clone() };
+    for (listed, is_refused) in [
+        (Member { is_learner: true, ..added.clone() }, true),
+        (Member { is_learner: true, ..started.clone() }, true),
+        (added, true),
+        (started, false),
+        (Member { is_learner: true, ..own.clone() }, false),
+        (Member { is_learner: true, ..member(7, "http://h:1") }, false),
+    ] {
+        let lists = [(Vec::new(), None), (vec![listed], None)];
+        assert_eq!(check_not_added(&config, &initial, &lists).is_err(), is_refused, "{lists:?}");
+    }
+}
+
 fn member(id: u64, url: &str) -> Member {
     Member { id, ..Member::new("", vec![url.to_owned()], "", None) }
 }
