@@ -1,5 +1,6 @@
 //! `compare` and `deploy`: compare the folder of `quorateutl prepare` with its hosts, and bring it to them.
 
+mod data;
 mod deploy;
 mod files;
 mod plan;

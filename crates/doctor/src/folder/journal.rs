@@ -67,6 +67,8 @@ impl Journal {
     /// The recoveries for which the comparison has permitted a copy.
     pub const COPIED: &str = "copied";
     pub const CANCELED: &str = "canceled";
+    /// The tokens of the clusters that a deployment has seen serving.
+    pub const SERVED: &str = "served";
     const PREPARED: &str = "prepared";
 
     pub fn read(folder: &Path) -> Result<Self, String> {

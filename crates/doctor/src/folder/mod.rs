@@ -169,7 +169,7 @@ impl Folder {
         } else {
             return Ok(());
         };
-        let folder = go::shell_word(&self.path.to_string_lossy());
+        let folder = go::path_word(&self.path);
         Err(format!("{reason}: run `quorateutl prepare {folder}` first"))
     }
 

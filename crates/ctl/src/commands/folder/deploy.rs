@@ -9,6 +9,7 @@
 //! - A member that serves stops only while all other selected members serve, and the quorum does not need it. So a bad
 //!   setting stops one member, however often the command is repeated.
 
+use super::data::{self, HostData};
 use super::files;
 use super::plan::{Action, Reasons, Step};
 use super::quorum::Restart;
@@ -190,6 +191,11 @@ impl<'a> Deployment<'a> {
             (remote.host, remote.installed.as_ref(), status.activity.has_joined())
         });
         self.check(&comparison.of_files(hosts), &self.selected).map_err(refuse)?;
+        let hosts = self.read_data().await?;
+        let witness = comparison.witness("");
+        let has_leader = witness.is_some_and(|running| !running.members.is_empty());
+        let differences = data::differences(self.folder, &hosts, statuses, has_leader);
+        self.check(&differences, &self.selected).map_err(refuse)?;
         self.check_bucket(!bucket.is_empty()).await.map_err(refuse)?;
         let mut steps = Vec::new();
         for &index in &self.selected {
@@ -203,6 +209,18 @@ impl<'a> Deployment<'a> {
             );
         }
         Ok(steps)
+    }
+
+    /// Returns the data on each host. That of a host which is not selected may remain unknown.
+    async fn read_data(&mut self) -> Result<Vec<HostData>, Exit> {
+        let mut hosts = Vec::new();
+        for (index, remote) in self.remotes.iter_mut().enumerate() {
+            hosts.push(match self.selected.contains(&index) && !self.is_forced {
+                true => HostData::read(remote, true).await?,
+                false => HostData::read(remote, false).await.unwrap_or_default(),
+            });
+        }
+        Ok(hosts)
     }
 
     /// A member with data serves although its backup fails, so no restart would reveal a wrong bucket or secret.
@@ -331,6 +349,10 @@ impl<'a> Deployment<'a> {
             return call.io.print(format!(
                 "The cluster does not serve yet, because too few members run. These wait for the others: {names}.\n"
             ));
+        }
+        if let Err(error) = data::record_service(self.folder) {
+            let reason = go::path_error_text("write", &self.folder.journal.path, &error);
+            call.io.print_error(&format!("Warning: {reason}"));
         }
         for difference in Comparison::new(self.folder, &self.accesses).await.differences() {
             call.io.print(format!("Note: {}", describe(&difference)))?;

@@ -42,6 +42,12 @@ digest() {
     [ ! -e "$path" ] || sha256sum <"$path"
 }
 
+# Prints the time of the last write of each file with data in a directory, or nothing if the directory is missing.
+write_times() {
+    [[ $1 == /* ]] || set -- "./$1"
+    [ ! -e "$1" ] || find -H "$1" -ignore_readdir_race -name lost+found -prune -o -type f -size +0 -printf '%Ts\n'
+}
+
 # Usage: receive NAME SIZE
 receive() {
     locate "$1"

@@ -197,9 +197,37 @@ fn a_running_member_does_not_restart_without_its_data() {
     hosts.site.run(&format!("quoratectl put key 1; echo m1/data-dir: moved/m1 >>cluster/cluster.yml; {PREPARE} --data-moved"));
     fails(&mut hosts, "cluster", &[], "would restart without its data");
     hosts.stop(1);
+    fails(&mut hosts, "cluster", &[], "m1 would start without its data");
     hosts.site.run("mv $NET.1/data $NET.1/moved");
     succeeds(&mut hosts, "cluster", &[1]);
     assert_eq!(hosts.site.run("quoratectl get key"), "key\n1\n");
+}
+
+#[test]
+fn an_only_member_gets_another_name_or_host_only_with_its_data() {
+    let mut hosts = start(&[1], &[]);
+    hosts.site.run("quoratectl put key 1");
+    hosts.stop(1);
+    hosts.site.run(&format!("{PREPARE} other=$NET.2"));
+    fails(&mut hosts, "cluster", &[], "no host has its data");
+
+    hosts.site.run(&format!("{PREPARE} new=$NET.1"));
+    fails(&mut hosts, "cluster", &[], "data/m1/member -> data/new/member");
+    hosts.site.run("cd $NET.1/data; cp -r m1 new; find new -exec touch -d yesterday {} +");
+    fails(&mut hosts, "cluster", &[], "new would start without its data");
+    hosts.site.run("cd $NET.1/data; rm -r new; cp -a m1 new");
+    succeeds(&mut hosts, "cluster", &[1]);
+    assert_eq!(hosts.site.run("quoratectl get key"), "key\n1\n");
+}
+
+#[test]
+fn a_member_may_leave_its_data_only_if_a_quorum_has_it() {
+    let mut hosts = start(&[1, 2, 3], &[]);
+    hosts.stop_all_but(&[]);
+    hosts.site.run(&format!("{PREPARE} a=$NET.1 b=$NET.2 m3=$NET.3"));
+    fails(&mut hosts, "cluster", &[], "no quorum of other members has it");
+    hosts.site.run(&format!("{PREPARE} a=$NET.1 m2=$NET.2 m3=$NET.3"));
+    succeeds(&mut hosts, "cluster --dry-run", &[]);
 }
 
 #[test]
