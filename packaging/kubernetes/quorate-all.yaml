@@ -606,6 +606,7 @@ metadata:
     helm.sh/chart: "quorate-0.4.0"
   annotations:
     checksum/pod: "66ff71614a9fb9b43b5781d96ebc6defca49639bb61c7d9a188a844c8825cb11"
+    quorate/upgrade-guard: policy
 spec:
   replicas: 3
   minReadySeconds: 35
@@ -1486,6 +1487,8 @@ spec:
 ---
 # Source: quorate/templates/upgrade-guard.yaml
 # Pauses an upgrade while a member is not ready. It needs rights for the whole cluster; upgradeGuard=none omits it.
+# Helm keeps this policy and its binding: after the last binding for StatefulSets is deleted, an API server up to 1.37 has
+# outdated copies of them until it restarts.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -1496,6 +1499,8 @@ metadata:
     app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: "quorate-0.4.0"
+  annotations:
+    helm.sh/resource-policy: keep
 spec:
   failurePolicy: Ignore
   paramKind:
@@ -1515,6 +1520,12 @@ spec:
         apiVersions: [v1]
         resources: [pods]
         operations: [DELETE]
+  matchConditions:
+    - name: is-enabled
+      expression: params.metadata.?annotations[?'quorate/upgrade-guard'].hasValue()
+    # The StatefulSet changes after its pods. An older one is an outdated copy.
+    - name: is-current
+      expression: int(params.metadata.resourceVersion) > int(oldObject.metadata.resourceVersion)
   variables:
     - name: index
       expression: int(oldObject.metadata.labels['apps.kubernetes.io/pod-index']) - params.spec.?ordinals.?start.orValue(0)
@@ -1537,6 +1548,62 @@ spec:
       message: the upgrade waits for a member that is not ready; repair or delete the pod of that member
 ---
 # Source: quorate/templates/upgrade-guard.yaml
+# The guard for an API server with outdated StatefulSets, whose pods stay current. It cannot notice a missing pod.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: quorate.default.upgrade-guard-pods
+  labels:
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: "quorate-0.4.0"
+spec:
+  failurePolicy: Ignore
+  paramKind:
+    apiVersion: v1
+    kind: Pod
+  matchConstraints:
+    namespaceSelector:
+      matchLabels:
+        kubernetes.io/metadata.name: "default"
+    objectSelector:
+      matchLabels:
+        app.kubernetes.io/name: quorate
+        app.kubernetes.io/instance: quorate
+        app.kubernetes.io/component: member
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        resources: [pods]
+        operations: [DELETE]
+  variables:
+    # kubectl and the garbage collector set this option. The controller of the StatefulSet does not.
+    - name: isByController
+      expression: "!has(request.options.propagationPolicy)"
+    - name: index
+      expression: int(oldObject.metadata.labels['apps.kubernetes.io/pod-index'])
+    - name: otherIndex
+      expression: int(params.metadata.labels['apps.kubernetes.io/pod-index'])
+    # The controller itself waits for the pods with higher numbers.
+    - name: bothRemain
+      expression: >-
+        0 <= variables.otherIndex && variables.otherIndex < variables.index && variables.index < 3
+    - name: isReady
+      expression: >-
+        !has(oldObject.metadata.deletionTimestamp) &&
+        oldObject.status.?conditions.orValue([]).exists(c, c.type == 'Ready' && c.status == 'True')
+    - name: isOtherReady
+      expression: >-
+        !has(params.metadata.deletionTimestamp) &&
+        params.status.?conditions.orValue([]).exists(c, c.type == 'Ready' && c.status == 'True')
+  validations:
+    - expression: >-
+        !(variables.isByController && variables.bothRemain && variables.isReady) || variables.isOtherReady
+      message: the upgrade waits for a member that is not ready; repair or delete the pod of that member
+---
+# Source: quorate/templates/upgrade-guard.yaml
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
@@ -1547,10 +1614,35 @@ metadata:
     app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: "quorate-0.4.0"
+  annotations:
+    helm.sh/resource-policy: keep
 spec:
   policyName: quorate.default.upgrade-guard
   validationActions: [Deny]
   paramRef:
     name: quorate
+    namespace: default
+    parameterNotFoundAction: Allow
+---
+# Source: quorate/templates/upgrade-guard.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: quorate.default.upgrade-guard-pods
+  labels:
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: "quorate-0.4.0"
+spec:
+  policyName: quorate.default.upgrade-guard-pods
+  validationActions: [Deny]
+  paramRef:
+    selector:
+      matchLabels:
+        app.kubernetes.io/name: quorate
+        app.kubernetes.io/instance: quorate
+        app.kubernetes.io/component: member
     namespace: default
     parameterNotFoundAction: Allow

@@ -35,6 +35,9 @@ metadata:
   labels: {{- include "quorate.labels" . | nindent 4 }}
   annotations:
     checksum/pod: {{ include "quorate.memberPod" . | sha256sum | quote }}
+    {{- if eq (include "quorate.upgradeGuard" .) "policy" }}
+    quorate/upgrade-guard: policy
+    {{- end }}
 spec:
   replicas: {{ if (.Values.bitnami).exportTo }}0{{ else }}{{ .Values.replicaCount }}{{ end }}
   {{- if .Values.firstPod }}

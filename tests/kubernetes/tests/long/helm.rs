@@ -6,6 +6,7 @@ use quorate_kubernetes::{ControlPlane, Kubelet, error_of, name, output, wait_unt
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const UPGRADE: &str = "helm upgrade quorate packaging/kubernetes/quorate --reuse-values";
@@ -136,20 +137,36 @@ async fn rendered_manifests_are_applied_repeatedly() {
         cluster.assert_members(count).await;
     }
 
+    let denials = async || {
+        cluster.plane.api.metric("apiserver_validating_admission_policy_check_total", "deny").await
+    };
+    let upgrade_while_a_member_is_down = async |tag: &str| {
+        cluster.kubelet.set_broken_pods(&["quorate-0"]);
+        cluster.wait_for_ready_pods(2).await;
+        let pods = cluster.pod_ids().await;
+        let earlier = denials().await;
+        apply(&format!("image.tag={tag}")).await;
+        wait_until("the policy pauses the upgrade", async || denials().await > earlier + 2.0).await;
+        cluster.run("kubectl exec quorate-2 -- etcdctl put greeting hello").await;
+        assert_eq!(cluster.pod_ids().await, pods);
+        cluster.kubelet.set_broken_pods(&[]);
+        cluster.assert_members(3).await;
+        assert!(cluster.pod_ids().await.iter().all(|pod| !pods.contains(pod)));
+    };
+    upgrade_while_a_member_is_down("next").await;
+
+    // Without a binding, the API server stops updating its copy of the StatefulSet, which then has a pod that is down.
     cluster.kubelet.set_broken_pods(&["quorate-0"]);
     cluster.wait_for_ready_pods(2).await;
-    let pods = cluster.pod_ids().await;
+    cluster.run("kubectl delete validatingadmissionpolicybinding --all").await;
+    // No event shows that the API server has reloaded its policies, which it does each second.
+    let wait_for_reload = async || tokio::time::sleep(Duration::from_secs(3)).await;
+    wait_for_reload().await;
     apply("image.tag=next").await;
-    wait_until("the policy pauses the upgrade", async || {
-        cluster.plane.api.metric("apiserver_validating_admission_policy_check_total", "deny").await
-            > 2.0
-    })
-    .await;
-    cluster.run("kubectl exec quorate-2 -- etcdctl put greeting hello").await;
-    assert_eq!(cluster.pod_ids().await, pods);
-    cluster.kubelet.set_broken_pods(&[]);
-    cluster.assert_members(3).await;
-    assert!(cluster.pod_ids().await.iter().all(|pod| !pods.contains(pod)));
+    wait_for_reload().await;
+    for tag in ["third", "fourth"] {
+        upgrade_while_a_member_is_down(tag).await;
+    }
 
     cluster.run("kubectl delete statefulset quorate").await;
     wait_until("the policy lets the pods stop", async || cluster.pod_ids().await.is_empty()).await;
