@@ -187,13 +187,34 @@ pub fn request_id(data: &Bytes) -> u64 {
     request.header.map_or(request.id, |header| header.id)
 }
 
-/// Returns an encoded request without the secrets of a login, or `None` if it is no login. The result has the same id,
-/// and like the login, it changes nothing in the store.
+/// Returns an encoded request without its token or plain password, or `None` if it has neither. The result has the same id.
+/// It also has the same effect on the store, except for the salt of a password's hash.
 #[must_use]
-pub fn without_login(data: &Bytes) -> Option<Vec<u8>> {
-    let request = LoginRequest::decode(data.clone()).ok()?;
-    request.authenticate.as_ref()?;
-    Some(LoginRequest { authenticate: Some(Bytes::new()), ..request }.encode_to_vec())
+pub fn without_secrets(data: &Bytes) -> Option<Vec<u8>> {
+    let request = SecretFields::decode(data.clone()).ok()?;
+    if request.authenticate.is_some() {
+        let SecretFields { header, id, .. } = request;
+        let login = SecretFields { header, id, authenticate: Some(Bytes::new()), ..<_>::default() };
+        return Some(login.encode_to_vec());
+    }
+    request.auth_user_add.or(request.auth_user_change_password)?;
+
+    // Compat: entries have a plain password while a member of the cluster runs etcd 3.4.
+    let mut request = decode(data).ok()?;
+    let added = request.auth_user_add.as_mut();
+    let added = added.map(|add| (&add.name, &mut add.password, &mut add.hashed_password));
+    let changed = request.auth_user_change_password.as_mut();
+    let changed = changed.map(|new| (&new.name, &mut new.password, &mut new.hashed_password));
+    let (name, password, hashed) = added.or(changed)?;
+    if password.is_empty() {
+        return None;
+    }
+
+    if hashed.is_empty() {
+        *hashed = auth::hash_for_entry(name, password, request_id(data));
+    }
+    password.clear();
+    Some(encode_request(&request).into())
 }
 
 /// Encodes a request for the log. Escaped names get their original bytes back.
@@ -221,15 +242,19 @@ struct ShallowRequest {
     txn: Option<Bytes>,
 }
 
-/// The fields of a request that a login uses. They stay encoded, because names need not be valid UTF-8.
+/// The id of a request, and the fields that can have a secret. They stay encoded, because names need not be valid UTF-8.
 #[derive(Clone, PartialEq, Message)]
-struct LoginRequest {
+struct SecretFields {
     #[prost(bytes = "bytes", optional, tag = "100")]
     header: Option<Bytes>,
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(bytes = "bytes", optional, tag = "1012")]
     authenticate: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "1100")]
+    auth_user_add: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "1103")]
+    auth_user_change_password: Option<Bytes>,
 }
 
 /// A transaction with operations that are not decoded yet.

@@ -46,7 +46,7 @@ pub use deferred::PLACEHOLDER;
 pub use entry::decode as decode_request;
 pub use entry::{
     EntryError, check_entry, check_new_name, encode_request, is_quick, is_too_deep, request_id,
-    without_login,
+    without_secrets,
 };
 pub use image::{Image, ImageError, database_index, import, import_at_start};
 pub use image::{import_item, stream};

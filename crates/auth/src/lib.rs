@@ -28,6 +28,6 @@ mod store;
 mod users;
 
 pub use names::{NAME_BYTES_MAX, check_name_length, name_from_bytes, name_to_bytes};
-pub use password::{PASSWORD_MAX, hash_password, verify_password};
+pub use password::{PASSWORD_MAX, hash_for_entry, hash_password, verify_password};
 pub use roles::check_permission;
 pub use store::{Access, AuthInfo, AuthStore, Error, FIRST_REVISION, KeyRange, REVISION, ROOT};

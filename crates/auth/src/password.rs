@@ -92,8 +92,21 @@ pub(crate) fn hash_from_entry(name: &str, password: &str, revision: u64) -> Opti
     // by an escape character (see `names.rs`). Restore the original bytes.
     let password = name_to_bytes(password);
     let salt_input = [&revision.to_be_bytes(), name.as_bytes(), &[0], &*password].concat();
+    hash_with_derived_salt(&password, &salt_input)
+}
+
+/// Returns the value for `hashed_password` that can replace the plain password in the request with this id. The user can
+/// then log in with the same password.
+#[must_use]
+pub fn hash_for_entry(name: &str, password: &str, request_id: u64) -> String {
+    let salt_input = [&request_id.to_be_bytes(), name.as_bytes()].concat();
+    let hash = hash_with_derived_salt(&name_to_bytes(password), &salt_input);
+    base64::prelude::BASE64_STANDARD.encode(hash.expect("only an invalid cost fails"))
+}
+
+fn hash_with_derived_salt(password: &[u8], salt_input: &[u8]) -> Option<String> {
     let mut salt = [0; 16];
-    salt.copy_from_slice(&digest(&SHA256, &salt_input).as_ref()[..16]);
+    salt.copy_from_slice(&digest(&SHA256, salt_input).as_ref()[..16]);
     let parts = bcrypt::hash_with_salt(password, DEFAULT_COST, salt).ok()?;
     Some(parts.format_for_version(Version::TwoA))
 }

@@ -62,6 +62,21 @@ pub(crate) struct Header {
     /// See [`owner`](crate::owner()). Empty if it is not recorded.
     #[prost(string, tag = "16")]
     pub owner: String,
+    /// The cluster's latest raises of the revision, the oldest first.
+    #[prost(message, repeated, tag = "17")]
+    pub raises: Vec<Raise>,
+    /// A hash of the URLs of each member.
+    #[prost(fixed64, repeated, tag = "18")]
+    pub member_urls: Vec<u64>,
+}
+
+/// The revisions before and after a raise. The cluster has used none between them.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct Raise {
+    #[prost(int64, tag = "1")]
+    pub from: i64,
+    #[prost(int64, tag = "2")]
+    pub to: i64,
 }
 
 /// The time at which the writer's member had applied an entry, and the revision after it.

@@ -1,11 +1,12 @@
 //! The state that a member shares with its writer: the times of the applied entries, and the reports of its peers.
 
-use crate::block::Mark;
+use crate::block::{Mark, checksum};
 use crate::clock_check::{ClockCheck, Now, origin};
-use crate::name::Name;
+use crate::name::{Name, Root};
 use crate::peers::{Peers, Report};
 use crate::{Position, Settings, millis};
 use apply::{Image, StateMachine};
+use bytes::Buf as _;
 use lineage::History;
 use mvcc::{Gaps, KeyRange, Read as _};
 use parking_lot::{Mutex, MutexGuard};
@@ -51,6 +52,8 @@ pub struct Status {
     pub rival: Option<String>,
     /// Describes writes in the backup that this cluster has lost.
     pub lost_writes: Option<String>,
+    /// Describes a folder that has lost the backup, and the remedy.
+    pub missing_folder: Option<String>,
 }
 
 /// An earlier timeline of this cluster, with writes that the cluster lacks.
@@ -105,12 +108,19 @@ pub(crate) struct State {
     /// The base from which this member's writer would restore the newest state.
     pub base: Option<Name>,
     pub history: History,
+    /// See [`Feed::set_member_urls`].
+    pub member_urls: Vec<u64>,
     pub conflict: Option<Conflict>,
     /// The gaps of the store.
     pub gaps: Gaps,
     pub lost_writes: Option<LostWrites>,
     /// The time until which another cluster counts as running, and its description.
     pub rival: Option<(Duration, String)>,
+    /// See [`Report::root`].
+    pub recorded_root: Option<Root>,
+    pub missing_folder: Option<String>,
+    /// Whether the member was stopped, paused or without a quorum since its writer has last looked for other clusters.
+    pub was_interrupted: bool,
     in_doubt_since: Option<Duration>,
     failures: u64,
     last_error: Option<(Duration, String)>,
@@ -242,6 +252,7 @@ impl Feed {
         state.saved_by_peers =
             peers.reports.iter().map(|peer| peer.saved).fold(state.saved_by_peers, u64::max);
         state.peers = peers;
+        state.was_interrupted |= is_confirmed && !state.is_current(now.monotonic);
         state.confirmed_at = state.confirmed_at.max(is_confirmed.then_some(started));
     }
 
@@ -250,11 +261,16 @@ impl Feed {
         self.lock().history = history;
     }
 
+    /// Receives the peer and client URLs of each member of the cluster, as one text for each member.
+    pub fn set_member_urls(&self, members: impl IntoIterator<Item = String>) {
+        let hash = |urls: String| (&checksum(urls.as_bytes())[..]).get_u64();
+        let hashes = members.into_iter().map(hash).collect();
+        self.lock().member_urls = hashes;
+    }
+
     /// Returns this member's reply to a peer's poll.
     pub fn report(&self) -> Report {
-        let location =
-            crate::block::checksum(self.settings.location.trim_end_matches('/').as_bytes())
-                .to_vec();
+        let location = checksum(self.settings.location.trim_end_matches('/').as_bytes()).to_vec();
         let (now, state) = (self.now(), self.lock());
         Report {
             member: self.member,
@@ -266,6 +282,7 @@ impl Feed {
             time: now.unix_millis,
             base: state.base.map(|base| base.to_string()).unwrap_or_default(),
             has_doubt: state.in_doubt_since.is_some(),
+            root: state.recorded_root.map(|root| root.to_string()).unwrap_or_default(),
         }
     }
 
@@ -284,6 +301,7 @@ impl Feed {
             rival: state.rival.clone().filter(|(until, _)| now < *until).map(|(_, text)| text),
             conflict: state.conflict.as_ref().map(|conflict| conflict.text.clone()),
             lost_writes: state.lost_writes.as_ref().map(|lost| lost.text.clone()),
+            missing_folder: state.missing_folder.clone(),
             last_error: recent.map(|(_, text)| text.clone()).unwrap_or_default(),
         }
     }

@@ -8,6 +8,7 @@
 //! - a name is written with only one content, so writers need no lock;
 //! - a writer continues a timeline only if its own log has that timeline's last request;
 //! - a restore chooses between two timelines only if one is the ancestor or a duplicate of the other;
+//! - a member writes nothing into a folder that has lost its backup, until an operator accepts that;
 //! - an object is deleted only after the one that replaces it was read back.
 //!
 //! This crate is not part of the API.
@@ -16,6 +17,7 @@ mod block;
 mod catalog;
 mod clock_check;
 mod feed;
+mod forced;
 mod keys;
 mod name;
 mod peers;
@@ -38,13 +40,13 @@ pub use name::Position;
 pub use peers::Report;
 pub use plan::Goal;
 pub use replay::{Replayed, replay};
-pub use select::{Request, locate};
+pub use select::{Request, RunningCluster, locate};
 pub use summary::{Summary, owner};
 pub use target::{Folder, Notify, Patient, Target, open};
 #[cfg(feature = "s3")]
 pub use target::{bucket_refusal, portable_variables};
 pub use verify::verify;
-pub use writer::{Job, Source, Step, Writer};
+pub use writer::{FolderRecord, Job, Source, Step, Writer};
 
 use std::time::Duration;
 

@@ -27,6 +27,9 @@ pub struct Report {
     /// Whether the member doubts that the saved entries can be restored.
     #[prost(bool, tag = "9")]
     pub(crate) has_doubt: bool,
+    /// The subfolder in which the member has last found its cluster's base. Empty for a bucket.
+    #[prost(string, tag = "10")]
+    pub(crate) root: String,
 }
 
 impl Report {

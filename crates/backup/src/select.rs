@@ -2,7 +2,7 @@
 
 use crate::block::{self, take_item};
 use crate::plan::no_state;
-use crate::{Catalog, Error, Goal, PrivateKey, Result, Target, Timeline};
+use crate::{Catalog, Error, Goal, PrivateKey, Result, Target, Timeline, forced};
 
 /// The arguments of [`replay()`](crate::replay()).
 pub struct Request<'a> {
@@ -13,9 +13,18 @@ pub struct Request<'a> {
     /// The id of one of the timeline's runs.
     pub timeline: Option<u64>,
     /// Without `timeline`, only this cluster's timelines and their ancestors are considered.
-    pub cluster_id: Option<u64>,
+    pub cluster: Option<RunningCluster>,
     /// The keys to try on encrypted objects.
     pub keys: &'a [PrivateKey],
+}
+
+/// The cluster whose past a command reads.
+#[derive(Debug, Clone, Copy)]
+pub struct RunningCluster {
+    /// The cluster's id.
+    pub id: u64,
+    /// Its present revision, which distinguishes it from a forced copy with the same id.
+    pub revision: i64,
 }
 
 /// Returns the timeline that has the goal of a request.
@@ -37,8 +46,8 @@ pub(crate) fn select(request: &Request<'_>, catalog: &Catalog) -> Result<Timelin
         }
     } else if timelines.is_empty() {
         return Err(no_state("there is no backup at this location"));
-    } else if let Some(cluster_id) = request.cluster_id {
-        timelines = of_cluster(request, timelines, cluster_id)?;
+    } else if let Some(cluster) = request.cluster {
+        timelines = of_cluster(request, timelines, cluster)?;
     }
     let has_goal = |timeline: &Timeline| goal == Goal::Newest || goal.span(timeline).is_some();
     loop {
@@ -51,9 +60,16 @@ pub(crate) fn select(request: &Request<'_>, catalog: &Catalog) -> Result<Timelin
             // A cluster that was created again has the same id, and the other timeline may be the running one.
             let (older, newer) = (&timelines[other.min(chosen)], &timelines[other.max(chosen)]);
             competes(&timelines[other], &timelines[chosen], goal)
-                || (request.cluster_id.is_some() && competes(older, newer, Goal::Newest))
+                || (request.cluster.is_some() && competes(older, newer, Goal::Newest))
         };
         let Some(rival) = (0..timelines.len()).find(|other| is_rival(*other)) else {
+            // A copy shares no raised revision with its original, so a revision identifies one of them too.
+            let is_identified = request.timeline.is_some()
+                || request.cluster.is_some()
+                || matches!(goal, Goal::Revision(_) | Goal::Index(_));
+            if !is_identified {
+                forced::check_has_replaced(request.target, &timelines, &timelines[chosen])?;
+            }
             return Ok(timelines.swap_remove(chosen));
         };
         let is_longer = timelines[rival].end.index > timelines[chosen].end.index;
@@ -119,14 +135,20 @@ fn is_duplicate(request: &Request<'_>, short: &Timeline, long: &Timeline) -> Res
 /// Keeps the timelines of a cluster, their ancestors, and those that name no cluster.
 fn of_cluster(
     request: &Request<'_>,
-    timelines: Vec<Timeline>,
-    cluster_id: u64,
+    all: Vec<Timeline>,
+    RunningCluster { id: cluster_id, revision }: RunningCluster,
 ) -> Result<Vec<Timeline>> {
+    let mut timelines = Vec::new();
     let mut ids = Vec::new();
-    for timeline in &timelines {
+    for timeline in all {
         let last = block::last_block_if_intact(request.target, timeline.last_object)?;
-        ids.push(last.map_or(0, |block| block.header.cluster_id));
+        let header = last.map(|block| block.header).unwrap_or_default();
+        if !forced::is_raised_above(&timeline, &header, revision) {
+            ids.push(header.cluster_id);
+            timelines.push(timeline);
+        }
     }
+
     let own = timelines.iter().zip(&ids).filter(|(_, id)| **id == cluster_id);
     let first = own.map(|(timeline, _)| (timeline.began(), timeline.root().revision)).min();
     let is_ancestor = |timeline: &Timeline| {

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use vfs::{Fs, MemFs};
 
+mod folders;
+mod forced;
 mod members;
 mod merging;
 mod pace;
@@ -146,6 +148,7 @@ impl Site {
         let source = Source {
             fs: member.fs.clone(),
             log_dir: "/wal".into(),
+            folder_record: "/backup-folders".into(),
             cluster_id: member.cluster_id,
             name: "m".into(),
             owner: String::new(),
@@ -205,10 +208,28 @@ impl Site {
     }
 
     fn value_of(&self, cluster_id: Option<u64>, goal: Goal, timeline: Option<u64>) -> Result<u64> {
+        let cluster = cluster_id.map(|id| RunningCluster { id, revision: i64::MAX });
+        self.value_for(cluster, goal, timeline)
+    }
+
+    fn replay(
+        &self,
+        cluster: Option<RunningCluster>,
+        goal: Goal,
+        timeline: Option<u64>,
+    ) -> Result<Replayed> {
         let request =
-            Request { target: &*self.target, goal, timeline, cluster_id, keys: &self.private_keys };
-        let replayed =
-            replay(&request, &(Arc::new(MemFs::new()) as _), "/store".as_ref(), &mut |_, _| {})?;
+            Request { target: &*self.target, goal, timeline, cluster, keys: &self.private_keys };
+        replay(&request, &(Arc::new(MemFs::new()) as _), "/store".as_ref(), &mut |_, _| {})
+    }
+
+    fn value_for(
+        &self,
+        cluster: Option<RunningCluster>,
+        goal: Goal,
+        timeline: Option<u64>,
+    ) -> Result<u64> {
+        let replayed = self.replay(cluster, goal, timeline)?;
         Ok(String::from_utf8_lossy(&replayed.page("k".into(), "".into(), 1)?[0].value)
             .parse()
             .unwrap())
@@ -437,4 +458,53 @@ fn a_backup_has_no_secret_of_a_login_and_continues_after_one() {
             assert!(!text.contains("SecretPassword") && !text.contains("HiddenLetters"), "{name}");
         }
     }
+}
+
+#[test]
+fn a_backup_has_hashes_in_place_of_plain_passwords() {
+    use api::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest};
+    let (site, mut member) = (Site::new(), Member::new());
+    site.write(&mut member, 1..3);
+    let add = |name: &str, hashed_password| InternalRaftRequest {
+        auth_user_add: Some(AuthUserAddRequest {
+            name: name.into(),
+            password: "FirstSecret".into(),
+            hashed_password,
+            ..<_>::default()
+        }),
+        ..<_>::default()
+    };
+    let change = InternalRaftRequest {
+        auth_user_change_password: Some(AuthUserChangePasswordRequest {
+            name: "changed".into(),
+            password: "OtherSecret".into(),
+            ..<_>::default()
+        }),
+        ..<_>::default()
+    };
+    // Base64 for `hash`.
+    let both = add("both", "aGFzaA==".into());
+    let requests = [add("added", String::new()), both, add("changed", "aGFzaA==".into()), change];
+    for (id, request) in (90..).zip(requests) {
+        member.append(Some(apply::encode_request(&InternalRaftRequest { id, ..request })));
+    }
+    site.idle(&mut member);
+
+    // The next writer identifies the timeline by the last of these requests.
+    member.process = None;
+    site.write(&mut member, [3]);
+    assert_eq!(site.catalog().timelines()[0].bases.len(), 1);
+    assert_eq!(site.catalog().timelines().len(), 1);
+    for name in site.names() {
+        for block in block::download(&*site.target, name).unwrap() {
+            let items = block.unwrap().take_items(&[]).unwrap();
+            assert!(!String::from_utf8_lossy(&items).contains("Secret"), "{name}");
+        }
+    }
+
+    let replayed = site.replay(None, Goal::Newest, None).unwrap();
+    let hash = |name| replayed.store.machine.auth().user(name).unwrap().password.clone();
+    assert!(auth::verify_password("FirstSecret", &hash("added")));
+    assert!(auth::verify_password("OtherSecret", &hash("changed")));
+    assert_eq!(hash("both"), "hash");
 }

@@ -4,8 +4,8 @@ use crate::commands::times::{time_flag, time_text};
 use crate::progress::Progress;
 use crate::{Call, Command, Exit, Flag, path, size};
 use backup::{
-    Catalog, Error, Goal, Patient, PrivateKey, ProgressCallback, Replayed, Request, Summary,
-    Target, Timeline,
+    Catalog, Error, Goal, Patient, PrivateKey, ProgressCallback, Replayed, Request, RunningCluster,
+    Summary, Target, Timeline,
 };
 use cli::stop::Stop;
 use std::io::Write as _;
@@ -156,7 +156,7 @@ pub struct Selection {
     target: Arc<dyn Target>,
     keys: Arc<[PrivateKey]>,
     /// The running cluster to which the state must belong, unless `timeline` is set.
-    pub(crate) cluster_id: Option<u64>,
+    pub(crate) cluster: Option<RunningCluster>,
     /// The moment of the state.
     pub goal: Goal,
     /// The id of its timeline, if the user has chosen one.
@@ -200,7 +200,7 @@ impl Selection {
         Ok(Self {
             target: Arc::new(Patient::new(target, warn)),
             keys: keys.map_err(failed)?.unwrap_or_default().into(),
-            cluster_id: None,
+            cluster: None,
             goal,
             timeline: timeline.map_err(|_| {
                 Exit::bad_flag_value("--timeline must be an id from `quorate backup list`")
@@ -209,14 +209,8 @@ impl Selection {
     }
 
     fn request(&self) -> Request<'_> {
-        let Self { target, keys, cluster_id, goal, timeline } = self;
-        Request {
-            target: &**target,
-            goal: *goal,
-            timeline: *timeline,
-            cluster_id: *cluster_id,
-            keys,
-        }
+        let Self { target, keys, cluster, goal, timeline } = self;
+        Request { target: &**target, goal: *goal, timeline: *timeline, cluster: *cluster, keys }
     }
 
     /// Returns the [`backup::owner`] of each timeline that can be read.

@@ -7,7 +7,7 @@ use crate::backups::{
 };
 use crate::{Call, Exit, Flag};
 use api::mvccpb::KeyValue;
-use backup::{Goal, Replayed};
+use backup::{Goal, Replayed, RunningCluster};
 use bytes::Bytes;
 use snapshot::Snapshot;
 use std::io;
@@ -75,16 +75,16 @@ impl Source {
         Ok(Some(Self::File { path: path.into(), revision, needs_hash }))
     }
 
-    /// A continuous backup must be of the cluster with this id. For a snapshot, see [`OldState::members`].
+    /// A continuous backup must be of `cluster`. For a snapshot, see [`OldState::members`].
     pub(crate) async fn open(
         self,
         key: Bytes,
         end: Bytes,
-        cluster_id: Option<u64>,
+        cluster: Option<RunningCluster>,
     ) -> Result<OldState, Exit> {
         match self {
             Self::Backup(mut selection) => {
-                selection.cluster_id = cluster_id;
+                selection.cluster = cluster;
                 let (replayed, directory) =
                     selection.replay_temporarily(terminal_progress()).await?;
                 Ok(OldState {

@@ -139,8 +139,8 @@ fn mounts_on_the_way_to(path: &Path) -> usize {
 }
 
 impl Target for MountedFolder {
-    fn can_be_unmounted(&self) -> bool {
-        true
+    fn folder(&self) -> Option<&Path> {
+        Some(&self.folder.dir)
     }
 
     fn list(&self) -> Result<Vec<(String, u64)>> {

@@ -13,6 +13,7 @@ pub use s3::{bucket_refusal, portable_variables};
 
 use crate::{Error, Result};
 use bytes::Bytes;
+use std::path::Path;
 use std::sync::Arc;
 
 /// Shows a warning to the user.
@@ -46,9 +47,9 @@ pub trait Target: Send + Sync {
         false
     }
 
-    /// Returns true if the location can lead to another disk for a while.
-    fn can_be_unmounted(&self) -> bool {
-        false
+    /// Returns the path of a folder on this machine. Such a path can lead to another disk for a while.
+    fn folder(&self) -> Option<&Path> {
+        None
     }
 
     /// Stores an object atomically and durably. After an error, the object may still appear.

@@ -176,3 +176,27 @@ fn an_archived_base_is_named_and_replaced_once() {
     (0..100).for_each(|_| site.idle(&mut member));
     assert_eq!((site.names().len(), lags(&[member])), (count + 1, vec![true]));
 }
+
+#[test]
+fn reads_that_fail_stop_no_upload() {
+    let (mut site, mut member) = (Site::new(), Member::new());
+    let intact = site.target.clone();
+    let fails = Arc::new(Mutex::new(false));
+    let shared = fails.clone();
+    site.target = Arc::new(Watched(site.target, move |_: &str| match *shared.lock() {
+        true => Err(Error::Other("the response is not valid".to_owned())),
+        false => Ok(()),
+    }));
+    site.write(&mut member, 1..=2);
+
+    *fails.lock() = true;
+    site.write(&mut member, 3..=6);
+    assert_eq!(Catalog::read(&*intact).unwrap().timelines()[0].end.index, 6);
+    let status = member.feed().status();
+    assert!(status.failures > 0 && !status.lag.is_zero(), "{status:?}");
+
+    *fails.lock() = false;
+    site.write(&mut member, 7..=8);
+    assert_eq!(member.feed().status().lag, Duration::ZERO);
+    assert_eq!(site.value(Goal::Newest, None), Ok(8));
+}

@@ -38,10 +38,8 @@ type Outcome = OnceLock<Result<(Run, Option<Base>)>>;
 pub(super) enum Task {
     Base(Box<Image>, Note),
     Cleanup,
-    /// Only lists the target, to notice a lost object.
+    /// Lists the target, to notice a lost object or another cluster.
     Check,
-    /// A check of a cluster that has been idle for a whole period.
-    ShowLife,
 }
 
 /// Starts one job at a time.
@@ -52,7 +50,6 @@ pub(super) struct Jobs {
     cleanup_period: Duration,
     cleanup_at: Duration,
     check_at: Duration,
-    idle_since: Duration,
     last_base: Position,
     was_base: bool,
     progress: Arc<Mutex<Progress>>,
@@ -70,7 +67,6 @@ impl Jobs {
             cleanup_period,
             cleanup_at,
             check_at: feed.now().monotonic + cleanup_period / CHECKS_PER_CLEANUP,
-            idle_since: feed.now().monotonic,
             last_base: Position::default(),
             was_base: false,
             progress: Arc::default(),
@@ -92,8 +88,9 @@ impl Jobs {
             Arc::new(Mutex::new(Progress { catalog: Arc::clone(catalog), ..Progress::default() }));
     }
 
-    pub(super) fn is_check_due(&self, now: Duration) -> bool {
-        now >= self.check_at
+    /// A check follows each interruption, because that is when operators force a copy of a member.
+    pub(super) fn is_check_due(&self, feed: &Feed, now: Duration) -> bool {
+        std::mem::take(&mut feed.lock().was_interrupted) || now >= self.check_at
     }
 
     pub(super) fn saw_base(&mut self, end: Position) {
@@ -116,13 +113,8 @@ impl Jobs {
         let check_period = self.cleanup_period / CHECKS_PER_CLEANUP;
         self.check_at = now + check_period;
         self.was_base = matches!(task, Task::Base(..));
-        if !matches!(task, Task::Check) {
-            self.idle_since = now;
-        } else if now >= self.idle_since + self.cleanup_period {
-            (task, self.idle_since) = (Task::ShowLife, now);
-        }
         match &mut task {
-            Task::Check | Task::ShowLife => {}
+            Task::Check => {}
             Task::Cleanup => self.cleanup_at = now + self.cleanup_period,
             Task::Base(_, Note { position, .. }) => {
                 // A second base of the same state needs other names, which sort last.
@@ -183,7 +175,6 @@ impl Job {
     fn work(&mut self, progress: &mut Progress) -> Result<Option<Base>> {
         let (is_base, is_check) =
             (matches!(self.task, Task::Base(..)), matches!(self.task, Task::Check));
-        let shows_life = matches!(self.task, Task::ShowLife);
         if let Task::Base(image, note) = std::mem::replace(&mut self.task, Task::Cleanup) {
             let mut name =
                 Name { run: self.run, after: 0, end: note.position, kind: Kind::BasePiece };
@@ -197,7 +188,7 @@ impl Job {
             })?;
             tracing::info!(revision = name.end.revision, "uploaded a base of the backup");
         }
-        let refreshed = (is_check || shows_life).then(|| self.refresh(&progress.catalog)).flatten();
+        let refreshed = is_check.then(|| self.refresh(&progress.catalog)).flatten();
         let catalog = Arc::new(refreshed.map_or_else(|| Catalog::read(&*self.context.target), Ok)?);
         let earlier = std::mem::replace(&mut progress.catalog, Arc::clone(&catalog));
         let Some(timeline) = self.complete_timeline(&catalog) else {
@@ -223,9 +214,9 @@ impl Job {
         }
         let cleaned = if is_base {
             retention::expire(&self.context, &catalog, &timeline)
-        } else if is_check || (shows_life && self.context.feed.status().rival.is_some()) {
+        } else if is_check && self.context.feed.status().rival.is_some() {
             Ok(())
-        } else if shows_life {
+        } else if is_check {
             self.show_life(&catalog, &timeline)
         } else {
             let deadline = self.context.feed.now().monotonic + self.check_period;

@@ -11,6 +11,7 @@
 
 mod base;
 mod conflict;
+mod folder_guard;
 mod job;
 mod listing;
 mod lost_writes;
@@ -20,13 +21,15 @@ mod retention;
 mod rival;
 mod run;
 
+pub use folder_guard::FolderRecord;
 pub use job::Job;
 
-use crate::block::{self, Block, Header, Mark};
+use crate::block::{self, Block, Header, Mark, Raise};
 use crate::clock_check::SET_BACK_MAX_MILLIS;
 use crate::name::{Root, Run};
 use crate::{Catalog, Error, Feed, POLL_PERIOD, Result, Target, Timeline, millis};
 use base::Base;
+use folder_guard::GuardedFolder;
 use job::Jobs;
 use probe::Probe;
 use run::OpenRun;
@@ -47,6 +50,9 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(3);
 
 /// The number of the newest timelines that a writer tries to continue.
 const CANDIDATES_MAX: usize = 8;
+
+/// The number of the latest raises of the revision that each header lists.
+const RAISES_MAX: usize = 4;
 
 /// The work that the caller must start before the next step.
 pub enum Step {
@@ -95,6 +101,8 @@ pub struct Source {
     pub fs: Arc<dyn Fs>,
     /// The directory of the log.
     pub log_dir: PathBuf,
+    /// The file of the member's [`FolderRecord`], on the same disk.
+    pub folder_record: PathBuf,
     /// The id of the member's cluster.
     pub cluster_id: u64,
     /// The [`owner`](crate::owner()) of a prepared cluster, or nothing.
@@ -110,6 +118,8 @@ pub struct Source {
 /// A member's part in writing the backup.
 pub struct Writer {
     context: Context,
+    /// The target, if it is a folder.
+    folder: Option<Arc<GuardedFolder>>,
     fs: Arc<dyn Fs>,
     log_dir: PathBuf,
     phase: Phase,
@@ -128,8 +138,20 @@ pub struct Writer {
 impl Writer {
     /// Creates a writer. `random` makes the names of its runs unique.
     pub fn new(feed: Arc<Feed>, target: Arc<dyn Target>, source: Source, random: u64) -> Self {
-        let Source { fs, log_dir, cluster_id, owner, name, min_lease_ttl, waits_for_restore } =
-            source;
+        let Source {
+            fs,
+            log_dir,
+            folder_record,
+            cluster_id,
+            owner,
+            name,
+            min_lease_ttl,
+            waits_for_restore,
+        } = source;
+        let record = FolderRecord { fs: Arc::clone(&fs), path: folder_record };
+        let folder = GuardedFolder::new(&target, &feed, record).map(Arc::new);
+        let target = folder.clone().map_or(target, |folder| folder as Arc<dyn Target>);
+
         let header = Header {
             min_lease_ttl,
             release: api::version::QUORATE_VERSION.to_owned(),
@@ -143,6 +165,7 @@ impl Writer {
             jobs: Jobs::new(&feed),
             probe: Probe::default(),
             context: Context { feed, target, header },
+            folder,
             fs,
             log_dir,
             phase: Phase::Standby { until: Duration::ZERO },
@@ -158,19 +181,56 @@ impl Writer {
     pub fn step(&mut self) -> Step {
         let feed = Arc::clone(&self.context.feed);
         self.update_claim(feed.now().monotonic);
+        if let Some(Err(error)) = self.folder.as_ref().map(|folder| folder.check()) {
+            return self.wait_for_folder(&error);
+        }
+
         self.agree_on_retention(0);
+        self.update_header();
         let step = self.work().unwrap_or_else(|error| {
             feed.failed(&error);
             let now = feed.now().monotonic;
             feed.lock().set_restorable(false, now);
             self.stand_by(FAILURE_PAUSE)
         });
+        if let (Some(folder), Some(base)) = (&self.folder, self.probe.found.take()) {
+            folder.remember(base);
+        }
+
         let (now, mut state) = (feed.now().monotonic, feed.lock());
         state.claimed_until = match self.phase {
             Phase::Standby { .. } => Duration::ZERO,
             _ => now + CLAIM_PERIOD,
         };
         step
+    }
+
+    /// Leaves the backup to the members that have its folder.
+    fn wait_for_folder(&mut self, error: &Error) -> Step {
+        let feed = &self.context.feed;
+        let now = feed.now().monotonic;
+        self.phase = Phase::Standby { until: now };
+
+        let mut state = feed.lock();
+        state.claimed_until = Duration::ZERO;
+        state.set_restorable(false, now);
+        // Until the first poll, the peers may know of a newer timeline in the folder.
+        if state.confirmed_at.is_none() {
+            return Step::Wait(POLL_PERIOD / 20);
+        }
+        drop(state);
+
+        feed.failed(error);
+        Step::Wait(POLL_PERIOD)
+    }
+
+    /// Records the facts by which a restore recognizes a forced copy.
+    fn update_header(&mut self) {
+        let Context { feed, header, .. } = &mut self.context;
+        let state = feed.lock();
+        let latest = state.gaps.list().iter().rev().take(RAISES_MAX).rev();
+        header.raises = latest.map(|gap| Raise { from: gap.last, to: gap.raised_to }).collect();
+        header.member_urls.clone_from(&state.member_urls);
     }
 
     fn work(&mut self) -> Result<Step> {
@@ -302,7 +362,11 @@ impl Writer {
     }
 
     fn check_conflict(&self, timelines: &[Timeline], continued: Option<&Timeline>) -> Result<()> {
-        let lost = lost_writes::find(&self.context, timelines, continued)?;
+        // This only informs the operator, so its failure stops no upload.
+        let lost = lost_writes::find(&self.context, timelines, continued).unwrap_or_else(|error| {
+            self.context.feed.failed(&error);
+            self.context.feed.lock().lost_writes.clone()
+        });
         let known = std::mem::replace(&mut self.context.feed.lock().lost_writes, lost.clone());
         if let Some(lost) = lost.filter(|lost| Some(lost) != known.as_ref()) {
             // Manual (recovery): A forced member lacks writes that the other members had uploaded.
@@ -312,7 +376,17 @@ impl Writer {
                 "the backup has writes that this cluster has lost"
             );
         }
-        let conflict = conflict::find(&self.context, timelines, continued, self.waits_for_restore)?;
+
+        // A conflict stops only the first upload of a cluster.
+        let has_uploaded = continued.is_some() && !self.context.feed.lock().history.is_copy;
+        let conflict =
+            match conflict::find(&self.context, timelines, continued, self.waits_for_restore) {
+                Err(error) if has_uploaded => {
+                    self.context.feed.failed(&error);
+                    return Ok(());
+                }
+                result => result?,
+            };
         self.context.feed.lock().conflict.clone_from(&conflict);
         match conflict {
             Some(conflict) if conflict.stops_uploads => {
@@ -342,7 +416,9 @@ impl Writer {
         let (Context { feed, header, .. }, end) = (&self.context, timeline.end);
         let applied =
             feed.lock().notes.last().map_or((0, 0), |note| (note.position.index, note.term));
-        if !(self.unreadable_after + 1..=applied.0).contains(&end.index)
+        // A forced member can be a copy. If it continued the timeline, its original would look like its past.
+        let first_index = (self.unreadable_after + 1).max(feed.lock().history.forced_at);
+        if !(first_index..=applied.0).contains(&end.index)
             || end.time > feed.now().unix_millis + SET_BACK_MAX_MILLIS
         {
             return None;

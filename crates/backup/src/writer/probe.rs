@@ -15,6 +15,10 @@ pub(super) struct Probe {
     base: Option<Name>,
     /// The number of the last probes that have not found their base usable.
     pub misses: u32,
+    /// Whether the writer's last probe has failed without a result.
+    pub has_failed: bool,
+    /// The base that the last probe has found, until the writer has recorded its folder.
+    pub found: Option<Name>,
 }
 
 impl Probe {
@@ -32,20 +36,30 @@ impl Probe {
         let result = check();
         let period = (feed.settings.interval * INTERVALS_PER_PROBE).clamp(POLL_PERIOD, PERIOD_MAX);
         self.due_at = feed.now().monotonic + period;
+        self.found = base.filter(|_| result.is_ok());
         Some(result)
     }
 
     /// Returns true if the writer should upload a new base. It does so once, because the next may be unreadable too.
     pub(super) fn check_as_writer(&mut self, context: &Context, base: Name) -> Result<bool> {
-        match self.when_due(context, Some(base), || context.target.probe(&base.to_string())) {
-            None => return Ok(false),
-            Some(Ok(())) => self.misses = 0,
-            Some(Err(error)) if error.bad_object().is_some() => {
+        let check = || context.target.probe(&base.to_string());
+        let Some(result) = self.when_due(context, Some(base), check) else { return Ok(false) };
+        self.has_failed = false;
+        match result {
+            Ok(()) => self.misses = 0,
+            Err(error @ Error::Missing(_)) => return Err(error),
+            Err(error) if error.bad_object().is_some() => {
                 context.feed.failed(&error);
                 self.misses += 1;
             }
-            Some(Err(error)) => return Err(error),
+            // The uploads may still work, and can do no harm. If they fail too, they end the claim.
+            Err(error) => {
+                context.feed.failed(&error);
+                self.has_failed = true;
+                return Ok(false);
+            }
         }
+
         let conflict = context.feed.lock().conflict.clone();
         if conflict.is_some_and(|conflict| {
             matches!(context.target.probe(&conflict.object.to_string()), Err(Error::Missing(_)))

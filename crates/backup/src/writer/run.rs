@@ -114,7 +114,7 @@ impl OpenRun {
                 ));
             } else if needs_base && self.image.is_none() {
                 return Ok(Step::NeedsImage);
-            } else if !needs_base && jobs.is_check_due(now) {
+            } else if !needs_base && jobs.is_check_due(&context.feed, now) {
                 return Ok(jobs.start(context, self.run, self.end, Task::Check));
             }
         }
@@ -147,12 +147,12 @@ impl OpenRun {
         }
         // The target may have lost parts that a peer has reported as saved.
         let is_complete = self.base.is_some() && self.end.index >= state.saved_by_peers;
-        state.set_restorable(is_complete && probe.misses == 0, now);
+        state.set_restorable(is_complete && probe.misses == 0 && !probe.has_failed, now);
     }
 
     /// Fails if the folder is no longer the one with the earlier objects. The next part would leave a gap there.
     fn check_same_disk(&self, context: &Context) -> Result<()> {
-        if context.target.can_be_unmounted() {
+        if context.target.folder().is_some() {
             for name in self.base.map(|base| base.name).into_iter().chain(self.last_part) {
                 if let Err(missing @ Error::Missing(_)) = context.target.probe(&name.to_string()) {
                     return Err(missing);
@@ -232,10 +232,10 @@ impl OpenRun {
         let read = self.tail.read((newest.position.index, newest.term), &mut |entry| {
             let request = block::request(entry).inspect(|_| last_request = Some(entry.clone()));
             let request = request.cloned().unwrap_or_default();
-            // A token would let the reader of a backup act in the running cluster.
+            // A token or a password would let the reader of a backup act in the running cluster.
             block::push_item(
                 &mut items,
-                apply::without_login(&request).as_deref().unwrap_or(&request),
+                apply::without_secrets(&request).as_deref().unwrap_or(&request),
             );
             index = entry.index();
             index < last_index && items.len() < BACKUP_OBJECT_BYTES.get()

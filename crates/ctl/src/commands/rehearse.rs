@@ -6,12 +6,15 @@ use super::any_member::responds;
 use crate::backups::{Selection, describe_state, terminal_progress};
 use crate::{Call, Exit};
 use api::quoratepb::{FactsRequest, FactsResponse};
-use backup::{Error, Goal, Timeline};
+use backup::{Error, Goal, RunningCluster, Timeline};
 use client::Client;
 use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
 
 const WAIT_PAUSE: Duration = Duration::from_secs(1);
+
+/// A member notices within this time that its folder is back.
+const FOLDER_WAIT: Duration = Duration::from_secs(3);
 
 pub(crate) async fn rehearse(call: &mut Call) -> Result<(), Exit> {
     if !call.args.is_empty() {
@@ -31,7 +34,7 @@ pub(crate) async fn rehearse(call: &mut Call) -> Result<(), Exit> {
         return Err(Exit::bad_connection("context deadline exceeded"));
     }
     let started = Instant::now();
-    let selection = match (named, wait_for_upload(call, &client).await) {
+    let selection = match (named, wait_for_upload(call, &client).await?) {
         (Some(selection), _) => selection,
         (None, Some(location)) => Selection::new(call, &location, Goal::Newest)?,
         (None, None) => {
@@ -42,17 +45,15 @@ pub(crate) async fn rehearse(call: &mut Call) -> Result<(), Exit> {
     };
     let lag_max = call.duration("wait").saturating_sub(started.elapsed());
     loop {
-        if let Some((cluster_id, result)) =
-            attempt(call, &client, selection.clone(), lag_max).await?
-        {
+        if let Some((cluster, result)) = attempt(call, &client, selection.clone(), lag_max).await? {
             let (plain, mut own) = (selection.clone(), selection);
-            own.cluster_id = Some(cluster_id);
+            own.cluster = Some(cluster);
             let timeline = |selection: &Selection| {
                 block_in_place(|| selection.locate()).ok().map(|found| found.folder())
             };
             if timeline(&plain) != timeline(&own) {
                 call.io.print_error(
-                    "Warning: another cluster has written to this location, so `quorate restore` needs --timeline for this one",
+                    "Warning: this location also has another history, so `quorate restore` needs --timeline for this one",
                 );
             }
             return call.io.print(result);
@@ -61,39 +62,41 @@ pub(crate) async fn rehearse(call: &mut Call) -> Result<(), Exit> {
 }
 
 /// Waits until a member reports that its present state is saved, which takes a new timeline after a restore or a change
-/// of keys. Returns the location of its backup.
-async fn wait_for_upload(call: &Call, client: &Client) -> Option<String> {
+/// of keys. Returns the location of its backup. Fails if the member lacks its folder, because the next write could be lost.
+async fn wait_for_upload(call: &Call, client: &Client) -> Result<Option<String>, Exit> {
     let (started, request) =
         (Instant::now(), FactsRequest { only_backup: true, ..FactsRequest::default() });
     loop {
         let facts = client.call::<_, FactsResponse>("/quoratepb.Doctor/Facts", &request);
-        let facts = tokio::time::timeout(call.duration("command-timeout"), facts)
-            .await
-            .ok()?
-            .ok()
-            .filter(|facts| facts.has_continuous_backup)?;
+        let facts = tokio::time::timeout(call.duration("command-timeout"), facts).await;
+        let facts = facts.ok().and_then(Result::ok).filter(|facts| facts.has_continuous_backup);
+        let Some(facts) = facts else { return Ok(None) };
+
         let waited = started.elapsed();
-        if facts.backup_lag_seconds < waited.as_secs_f64()
+        if !facts.backup_missing_folder.is_empty() {
+            if waited >= FOLDER_WAIT {
+                let reason = facts.backup_missing_folder;
+                return Err(Exit::error(format!("a member reports that {reason}")));
+            }
+        } else if facts.backup_lag_seconds < waited.as_secs_f64()
             || waited >= call.duration("wait")
             || !facts.is_serving
             || !facts.backup_conflict.is_empty()
         {
-            return facts
-                .shared_settings
-                .iter()
-                .find_map(|flag| Some(flag.strip_prefix("--backup-to=")?.to_owned()));
+            let mut flags = facts.shared_settings.iter();
+            return Ok(flags.find_map(|flag| Some(flag.strip_prefix("--backup-to=")?.to_owned())));
         }
         tokio::time::sleep(WAIT_PAUSE / 4).await;
     }
 }
 
-/// Returns the cluster's id and the report, or `None` if the backup's state has a later compaction than the hash.
+/// Returns the cluster and the report, or `None` if the backup's state has a later compaction than the hash.
 async fn attempt(
     call: &Call,
     client: &Client,
     mut selection: Selection,
     lag_max: Duration,
-) -> Result<Option<(u64, String)>, Exit> {
+) -> Result<Option<(RunningCluster, String)>, Exit> {
     let time_limit = call.duration("command-timeout");
 
     // A member that is cut off would have the hash of an old state.
@@ -106,7 +109,9 @@ async fn attempt(
         0 => expected.header.unwrap_or_default().revision,
         revision => revision,
     };
-    (selection.cluster_id, selection.goal) = (Some(header.cluster_id), Goal::Revision(revision));
+    let cluster = RunningCluster { id: header.cluster_id, revision };
+    selection.cluster = Some(cluster);
+    selection.goal = Goal::Revision(revision);
     wait_for(&mut selection, revision, lag_max).await?;
 
     let started = Instant::now();
@@ -129,7 +134,7 @@ async fn attempt(
     let report = format!(
         "Restored {state} with {keys} keys in {seconds:.1} s. Its hash equals the cluster's.\n"
     );
-    Ok(Some((header.cluster_id, report)))
+    Ok(Some((cluster, report)))
 }
 
 /// Waits until the backup has the revision. If that is its last one, selects the objects that a restore would use.

@@ -17,7 +17,7 @@ use crate::{Cluster, Finding, Member, Observation, Report, Thresholds, Verdict};
 use api::quoratepb::FactsResponse;
 
 /// The worst first, and causes before their effects.
-const CHECKS: [fn(&mut Checks<'_>); 39] = [
+const CHECKS: [fn(&mut Checks<'_>); 41] = [
     settings::folder,
     settings::shared_backup,
     other_clusters::strays,

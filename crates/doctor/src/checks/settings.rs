@@ -117,7 +117,18 @@ pub(super) fn backup(checks: &mut Checks<'_>) {
     if all.iter().any(|facts| !facts.backup_conflict.is_empty()) {
         return;
     }
-    if lag > checks.thresholds.backup_seconds {
+
+    let mut without_folder =
+        cluster.facts().filter(|(_, _, facts)| !facts.backup_missing_folder.is_empty()).peekable();
+    if let Some(&(_, _, first)) = without_folder.peek() {
+        let names = join(without_folder.map(|(member, _, _)| member.name()));
+        // Manual (findings): The folder of `--backup-to` lacks the cluster's backup, so members upload nothing.
+        // Remedy: Mount its disk, or [accept the emptied folder](continuous-backup.md#a-folder-without-its-backup).
+        checks
+            .problem("backup-folder", format!("The backup is missing from its folder on {names}."))
+            .evidence(&first.backup_missing_folder)
+            .remedy("Mount the disk, or run the command in the evidence. The members then continue by themselves.");
+    } else if lag > checks.thresholds.backup_seconds {
         // Manual (findings): The continuous backup lacks the last changes (`backup-seconds`). Advice: it has reported an error
         // in the last 15 minutes, or no recent backup is known.
         // Remedy: Correct the error in the evidence, or [set up a backup](continuous-backup.md).

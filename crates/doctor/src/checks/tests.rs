@@ -116,6 +116,12 @@ fn a_bucket_without_a_key_gets_advice() {
 }
 
 #[test]
+fn a_missing_backup_folder_is_a_problem_before_any_lag() {
+    let found = findings(|_, facts| facts.backup_missing_folder = "it is empty".into());
+    assert_eq!(found, [("backup-folder", true)]);
+}
+
+#[test]
 fn differing_targets_of_the_backup_are_a_finding() {
     let mut differing = cluster(|_, _| {});
     for member in &mut differing.members {

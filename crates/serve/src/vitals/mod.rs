@@ -372,6 +372,7 @@ impl Vitals {
             backup_lag_seconds: backup.lag.as_secs_f64(),
             backup_error: backup.last_error,
             backup_lost_writes: backup.lost_writes.unwrap_or_default(),
+            backup_missing_folder: backup.missing_folder.unwrap_or_default(),
             backup_conflict: backup.conflict.unwrap_or_default(),
             ..FactsResponse::default()
         }

@@ -2,13 +2,14 @@
 
 use crate::background::{self, Priority};
 use crate::config::Config;
+use crate::data_dir::Dirs;
 use crate::error::Fatal;
 use crate::peer_messages::Path;
 use crate::queues::inputs::ApplyRequest;
 use crate::server::Server;
 use crate::server::backup_thread::BackupThread;
 use crate::shared::Shared;
-use backup::{Feed, POLL_PERIOD, Report, Source, Step, Target, Writer};
+use backup::{Feed, FolderRecord, POLL_PERIOD, Report, Source, Step, Target, Writer};
 use peer::internal::PeerRequest;
 use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,15 @@ pub(crate) fn open_target(config: &Config) -> Result<Option<Arc<dyn Target>>, Fa
         field: "backup-to",
         reason: format!("--backup-to: {error}"),
     })
+}
+
+/// Returns the reason why a member with data would upload nothing to its folder.
+pub(crate) fn missing_folder(config: &Config, dirs: &Dirs) -> Option<String> {
+    // The start reports a location that is not valid.
+    let target = backup::open(&config.backup.as_ref()?.location, |_| ()).ok()?;
+    folder_record(dirs)
+        .missing_backup(&*target)
+        .unwrap_or_else(|error| Some(go::error_text(&error)))
 }
 
 impl BackupThread {
@@ -146,6 +156,7 @@ pub(crate) fn backup_writer(
     let source = Source {
         fs: Arc::clone(&shared.dirs.history_fs),
         log_dir: shared.dirs.wal.clone(),
+        folder_record: shared.dirs.backup_folders(),
         cluster_id: shared.cluster_id,
         owner: match shared.config.auth.cluster_key {
             Some(_) => backup::owner(&shared.config.bootstrap.initial_cluster_token),

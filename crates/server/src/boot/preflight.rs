@@ -7,7 +7,7 @@ use super::auto_join::{joining_file, search};
 use super::etcd_directory::{self, EtcdDatabase, Survey};
 use super::founding::Founding;
 use super::{restored, short_log, without_log};
-use crate::backup::continuous::open_target;
+use crate::backup::continuous::{missing_folder, open_target};
 use crate::config::Config;
 use crate::data_dir::{Dirs, history_file, store};
 use crate::error::Fatal;
@@ -181,6 +181,9 @@ impl Checks<'_> {
             let saved = history_file::read(&*self.dirs.history_fs, &self.dirs.history)?;
             let intent = Intent::new(self.config, saved.as_ref(), false);
             short_log::predict(self.config, intent, &self.dirs)?;
+            if let Some(text) = missing_folder(self.config, &self.dirs) {
+                self.report.add(Status::Obstacle, "backup", text);
+            }
             let text = format!("Quorate has already run on {data_dir}: use `quoratectl doctor`");
             self.report.add(Status::Unchecked, "data", text);
             return Ok(Role::Other);

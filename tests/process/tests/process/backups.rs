@@ -3,6 +3,8 @@
 mod bucket;
 mod empty_members;
 mod faults;
+mod folders;
+mod forced;
 mod operators;
 mod rehearsals;
 mod servers;

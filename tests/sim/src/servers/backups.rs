@@ -135,7 +135,7 @@ impl WithBackup {
                         target,
                         goal,
                         timeline: Some(timeline.id),
-                        cluster_id: None,
+                        cluster: None,
                         keys: &[],
                     };
                     let state = backup::replay(

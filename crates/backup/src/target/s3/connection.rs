@@ -1,11 +1,13 @@
 //! Wraps the library's HTTP client, to limit the time without progress, to check responses, and to apply `NO_PROXY` as Go does.
 //!
 //! The library can only limit the time of a whole upload. It rejects a whole listing for one unusual name, but accepts
-//! an incomplete one.
+//! an incomplete one. It also rejects two responses that HTTP permits: the status 200 for a range, and a body without a length.
 
 use super::failure::Failure;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
+use http::{HeaderValue, Method, StatusCode};
 use http_body_util::BodyExt as _;
 use net::HttpProxy;
 use object_store::client::{
@@ -117,11 +119,30 @@ impl Connection {
 impl HttpService for Connection {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
-        let (head, body) = self.send(request).await?.into_parts();
+        let is_download = request.method() == Method::GET;
+        let is_probe = request.headers().get(RANGE).is_some_and(|range| range == "bytes=0-0");
+        let (mut head, body) = self.send(request).await?.into_parts();
+        let is_probe = is_probe && head.status.is_success();
+
         let (mut chunks, mut content) = (body.bytes_stream(), Vec::new());
         while let Some(chunk) = timeout(STALL_MAX, chunks.next()).await.map_err(|_| stalled())? {
             content.extend_from_slice(&chunk?);
+            // A server that ignores the range sends the whole object.
+            if is_probe && !content.is_empty() {
+                break;
+            }
         }
+        if is_probe {
+            content.truncate(1);
+            head.status = if content.is_empty() {
+                StatusCode::RANGE_NOT_SATISFIABLE
+            } else {
+                StatusCode::PARTIAL_CONTENT
+            };
+            // A probe does not use the object's size.
+            head.headers.insert(CONTENT_RANGE, HeaderValue::from_static("bytes 0-0/1"));
+        }
+
         let is_listing = is_listing && head.status.is_success();
         if is_listing || head.status.is_client_error() {
             let text = String::from_utf8_lossy(&content);
@@ -135,6 +156,9 @@ impl HttpService for Connection {
                 }
                 content = with_valid_names(&text).into_bytes();
             }
+        }
+        if is_download {
+            head.headers.insert(CONTENT_LENGTH, content.len().into());
         }
         Ok(HttpResponse::from_parts(head, content.into()))
     }

@@ -98,3 +98,12 @@ fn one_response_does_not_make_an_object_unusable() {
         assert_eq!(bucket.get("a").unwrap(), "content");
     }
 }
+
+#[test]
+fn a_probe_accepts_the_status_200_with_one_byte_or_the_whole_object() {
+    let (bucket, _) = bucket(vec![ok("Q"), ok("the whole object"), ok(""), ok("")]);
+    for _ in 0..2 {
+        assert_eq!(bucket.probe("a"), Ok(()));
+    }
+    assert_eq!(bucket.probe("a"), Err(Error::Damaged("a".to_owned(), "it is empty")));
+}

@@ -366,6 +366,9 @@
     start 1 --backup-to=$DIR/file --wait-for-restore=false
   remedy: restart 0 --backup-to=$DIR/backup
 
+- check: backup-folder
+  elsewhere: process/tests/process/backups/folders.rs a_missing_folder_gets_no_backup_until_the_printed_command_accepts_it
+
 - check: backup-key
   text: can read all values
   trouble: |

@@ -181,7 +181,7 @@ fn restored_writes(target: &Folder) -> Result<Writes, Box<dyn std::error::Error>
     let newest =
         Catalog::read(target)?.timelines().into_iter().max_by_key(|timeline| timeline.end.index);
     let request = Request {
-        cluster_id: None,
+        cluster: None,
         target,
         goal: Goal::Newest,
         timeline: newest.map(|timeline| timeline.id),
