@@ -76,6 +76,7 @@ fn run(call: &mut Call) -> Result<(), Exit> {
         initial_advertise_peer_urls: call.text("initial-advertise-peer-urls"),
         skip_hash_check: call.switch("skip-hash-check"),
         bump_revision,
+        keeps_revision: utl::keeps_revision(call),
     };
     let RestoredMember { member_id, revision, members } =
         match Selection::from_flags(call, "to-time", "to-revision")? {
@@ -92,8 +93,10 @@ fn run(call: &mut Call) -> Result<(), Exit> {
         data_dir.display(),
         go::path_word(&data_dir)
     ));
-    if bump_revision == 0 && !call.is_set("from") && !has_raised_revision(&snapshot) {
-        print_to_stderr(&format!("Warning: {}\n", utl::NO_BUMP_WARNING));
+    let is_unchanged =
+        bump_revision == 0 && !call.is_set("from") && !has_raised_revision(&snapshot);
+    if let Some(warning) = utl::revision_warning(call, revision, is_unchanged) {
+        print_to_stderr(&format!("Warning: {warning}\n"));
     }
     Ok(())
 }

@@ -23,6 +23,7 @@ mod deferred;
 mod dispatch;
 mod empty_ranges;
 mod entry;
+mod floor;
 mod image;
 mod imported_members;
 mod kv;
@@ -48,6 +49,7 @@ pub use entry::{
     EntryError, check_entry, check_new_name, encode_request, is_quick, is_too_deep, request_id,
     without_secrets,
 };
+pub use floor::{FROM_CLOCK_MIN, Floor, HistoryEnd, restore_margin};
 pub use image::{Image, ImageError, database_index, import, import_at_start};
 pub use image::{import_item, stream};
 pub use imported_members::decide_members;

@@ -9,7 +9,7 @@ use mvcc::Raise;
 use prost::Message as _;
 use raftpb::{Entry, EntryType};
 
-/// The usual amount of a raise. A cluster with 10,000 writes per second needs more than a day for as many revisions.
+/// The amount of a raise without a floor. A cluster with 10,000 writes per second needs more than a day for as many revisions.
 pub const RAISE_AMOUNT: i64 = 1_000_000_000;
 
 /// The first bytes of an encoded raise: the tag of field 90, with wire type 2.
@@ -25,16 +25,10 @@ pub fn raise_in(data: &[u8]) -> Option<RevisionRaise> {
     InternalRaftRequest::decode(data).ok()?.revision_raise
 }
 
-/// Returns the entry with which the member `id` continues alone, after it may have lost entries. `uncertain` are its last
-/// entries, which another leader may have replaced.
+/// Returns the entry with which the member `id` continues alone, after it may have lost entries.
 #[must_use]
-pub fn raise_after_loss(id: u64, uncertain: &[Entry], index: u64, term: u64) -> Entry {
-    let raise = RevisionRaise {
-        amount: RAISE_AMOUNT,
-        uncertain: uncertain.iter().map(|entry| i64::from(may_add_revision(entry))).sum(),
-        members: vec![id],
-        ..RevisionRaise::default()
-    };
+pub fn raise_after_loss(id: u64, raise: RevisionRaise, index: u64, term: u64) -> Entry {
+    let raise = RevisionRaise { members: vec![id], ..raise };
     let request = InternalRaftRequest { revision_raise: Some(raise), ..<_>::default() };
     Entry {
         r#type: Some(EntryType::EntryNormal.into()),
@@ -42,14 +36,6 @@ pub fn raise_after_loss(id: u64, uncertain: &[Entry], index: u64, term: u64) -> 
         term: Some(term),
         data: Some(crate::encode_request(&request)),
     }
-}
-
-fn may_add_revision(entry: &Entry) -> bool {
-    use crate::Op::{DeleteRange, LeaseRevoke, Put, RevisionRaise, Txn};
-    let data = entry.data.clone().filter(|_| entry.r#type() == EntryType::EntryNormal);
-    data.and_then(|data| crate::decode_request(&data).ok()).is_some_and(|request| {
-        matches!(crate::Op::of(&request), Put | Txn | DeleteRange | LeaseRevoke | RevisionRaise)
-    })
 }
 
 impl StateMachine {
@@ -60,25 +46,5 @@ impl StateMachine {
             self.mvcc.raise(&mut self.store, Raise { amount, above, uncertain, key, range_end });
         self.process_changes(Some(changes.ok_or(api::Error::FutureRev)?));
         Ok(Reply::Raised { from, to: self.mvcc.revision() })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use api::etcdserverpb::{LeaseGrantRequest, PutRequest};
-
-    #[test]
-    fn only_entries_that_can_change_keys_are_uncertain() {
-        let entry =
-            |request| Entry { data: Some(crate::encode_request(&request)), ..<_>::default() };
-        let put = entry(InternalRaftRequest { put: Some(PutRequest::default()), ..<_>::default() });
-        let lease_grant = Some(LeaseGrantRequest::default());
-        let grant = entry(InternalRaftRequest { lease_grant, ..<_>::default() });
-        let raise = raise_after_loss(7, &[put.clone(), Entry::default(), grant, put.clone()], 9, 2);
-        let found = raise_in(raise.data()).unwrap();
-        assert_eq!((found.uncertain, found.members), (2, vec![7]));
-        assert_eq!(raise_in(put.data()), None);
-        assert!(crate::check_entry(&raise).is_err(), "a leader accepts no forwarded raise");
     }
 }

@@ -20,6 +20,7 @@ mod feed;
 mod forced;
 mod keys;
 mod name;
+mod own_timelines;
 mod peers;
 mod plan;
 mod replay;
@@ -37,6 +38,7 @@ pub use clock_check::Now;
 pub use feed::{Feed, POLL_PERIOD, Status};
 pub use keys::{PrivateKey, PublicKey, fingerprint, generate_keys};
 pub use name::Position;
+pub use own_timelines::own_revision_above;
 pub use peers::Report;
 pub use plan::Goal;
 pub use replay::{Replayed, replay};
@@ -49,9 +51,6 @@ pub use verify::verify;
 pub use writer::{FolderRecord, Job, Source, Step, Writer};
 
 use std::time::Duration;
-
-/// A restore continues this far above the backup's highest revision, because clients may have seen later ones.
-pub const REVISION_MARGIN: i64 = apply::RAISE_AMOUNT;
 
 /// The values of a member's flags `--backup-*`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -41,6 +41,15 @@ pub struct Replayed {
     pub highest_revision: i64,
 }
 
+impl Replayed {
+    /// Returns the revision of a cluster that is restored from this state. It is at least `bump` above the highest one.
+    #[must_use]
+    pub fn next_revision(&self, bump: i64) -> i64 {
+        let highest = self.highest_revision;
+        highest.saturating_add(bump.max(apply::restore_margin(highest)))
+    }
+}
+
 /// Creates a store in `dir`, which must not exist. If an object is damaged, or a writer deletes it, the same state is
 /// restored from other objects if that is possible.
 pub fn replay(

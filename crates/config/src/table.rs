@@ -184,6 +184,8 @@ flags! {
         "With 'auto', the data of a new cluster";
     WaitForRestore: Switch, "wait-for-restore" = "true",
         "Create no cluster beside the data in --backup-to";
+    RevisionFloor: Switch, "revision-floor" = "true",
+        "After a recovery, raise the revision by the clock";
     StayRemoved: Switch, "stay-removed" = "true",
         "With 'auto', do not rejoin after `member remove`";
     PromotionDelay: Duration, "promotion-delay" = "0s",

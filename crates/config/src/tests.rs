@@ -11,7 +11,7 @@ use table::Effect;
 /// `--v2-deprecation` change nothing. These three are not in `IGNORED`, because only their obsolete values, such as
 /// `--discovery-fallback=proxy`, cause a note.
 const APPLIED: &str = "\
-    cluster-key-file tls-extra-names hold-cluster-version initial-snapshot wait-for-restore stay-removed discarded-recovery \
+    cluster-key-file tls-extra-names hold-cluster-version initial-snapshot wait-for-restore revision-floor stay-removed discarded-recovery \
     promotion-delay name data-dir wal-dir snapshot-count heartbeat-interval election-timeout \
     initial-election-tick-advance listen-peer-urls listen-client-urls listen-client-http-urls \
     max-snapshots max-wals memory-mlock quota-backend-bytes backend-batch-interval \

@@ -85,6 +85,14 @@ pub struct Run {
     pub process: u64,
 }
 
+impl Run {
+    /// Returns true if no process of Quorate has run on the directory before, and its log has had no election.
+    #[must_use]
+    pub fn is_first(&self) -> bool {
+        self.number == 1 && !self.is_inherited
+    }
+}
+
 /// A member's term, and an entry of its log.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 #[allow(missing_docs, reason = "the fields that have this type describe it")]

@@ -35,6 +35,9 @@ pub struct Record {
     /// Whether the latest start had `--force-new-cluster`.
     #[prost(bool, tag = "9")]
     pub had_force_flag: bool,
+    /// The revision of the restored store with which the member has started, if the cluster must raise it; otherwise 0.
+    #[prost(int64, tag = "10")]
+    pub restored_revision: i64,
 }
 
 /// The result of the reports of all voters, after so many of them were rolled back that no majority remained.

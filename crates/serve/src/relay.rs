@@ -53,7 +53,7 @@ async fn execute(resources: &Resources, name: &str, request: Bytes) -> Result<Ve
         STATUS => maintenance::own_status(resources.server()).encode_to_vec(),
         held_rules::CALL => resources.rules.held.merge(decode(request)?).encode_to_vec(),
         rules::ENFORCE_CALL => rules::enforce_freezes(resources).await?.encode_to_vec(),
-        revisions::CAN_RAISE_CALL => Vec::new(),
+        server::CAN_RAISE_CALL => Vec::new(),
         revisions::RAISE_CALL => {
             revisions::raise_as_leader(resources.server(), decode(request)?).await?.encode_to_vec()
         }

@@ -3,6 +3,7 @@
 
 use crate::container::{MEMORY_BUDGET, WATCH_BYTES_MIN};
 use crate::credentials::auth_token::AuthToken;
+use apply::Floor;
 use member::InitialCluster;
 use net::TlsOptions;
 use std::net::IpAddr;
@@ -71,6 +72,11 @@ impl Config {
         self.raft.heartbeat_interval * self.raft.election_ticks
     }
 
+    /// Returns the floor of the revision for a recovery at this Unix time in milliseconds.
+    pub(crate) fn revision_floor(&self, unix_millis: i64) -> Floor {
+        if self.bootstrap.has_revision_floor { Floor::At(unix_millis) } else { Floor::Off }
+    }
+
     /// Returns the minimum TTL of a lease in seconds: one and a half election timeouts, rounded up.
     #[must_use]
     pub fn min_lease_ttl(&self) -> i64 {
@@ -126,6 +132,8 @@ pub struct BootstrapConfig {
     pub initial_snapshot: Option<PathBuf>,
     /// Whether this member neither creates a cluster nor starts its backup beside a backup with other data.
     pub waits_for_restore: bool,
+    /// Whether a recovery raises the revision to a floor from the clock.
+    pub has_revision_floor: bool,
     /// Whether this member stays outside after an operator has removed it, instead of joining again.
     pub stays_removed: bool,
     /// Whether the system chooses the port of each peer URL, so that no former peer can call this member.
@@ -150,6 +158,7 @@ impl Default for BootstrapConfig {
             force_new_cluster: false,
             initial_snapshot: None,
             waits_for_restore: true,
+            has_revision_floor: true,
             stays_removed: true,
             has_random_peer_port: false,
             names_default_peer_url: false,

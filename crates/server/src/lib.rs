@@ -65,7 +65,7 @@ pub use error::{Error, Fatal};
 pub use go::format_duration as go_duration;
 pub use peer_api::PeerPaths;
 pub use peer_api::RELAY_PREFIX;
-pub use peer_messages::RENEWALS_PATH;
+pub use peer_messages::{CAN_RAISE_CALL, RENEWALS_PATH};
 pub use remedies::FatalKind;
 pub use requests::headers::Headers;
 pub use shared::change_observer::AutomaticChange;

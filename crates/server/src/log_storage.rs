@@ -12,7 +12,7 @@ use prost::Message as _;
 use raft::{MemoryStorage, RawNode, Storage, StorageError};
 use raftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
@@ -41,6 +41,8 @@ pub(crate) struct LogStorage {
     place: Option<(Arc<dyn Fs>, PathBuf)>,
     /// The directory of the log, if it has its own disk. Entries that wait for the store go there, because its disk may hang.
     pub log_directory: Option<PathBuf>,
+    /// For each follower, whether its last response has shown that it can apply a raise of the revision.
+    pub applies_raises: BTreeMap<u64, bool>,
     spilled: Option<Spilled>,
     /// The last snapshot of this member's own store. Its entry may have left the memory before.
     own_snapshot: Option<Snapshot>,
@@ -339,7 +341,11 @@ impl Storage for LogStorage {
     }
 
     fn withholds(&self, entry: &Entry, member: u64) -> bool {
-        apply::raise_in(entry.data()).is_some_and(|raise| !raise.members.contains(&member))
+        apply::raise_in(entry.data()).is_some_and(|raise| {
+            let has_arrived =
+                raise.missing.contains(&member) && self.applies_raises.get(&member) == Some(&true);
+            !raise.members.contains(&member) && !has_arrived
+        })
     }
 
     fn has_read_failure(&self) -> bool {

@@ -5,6 +5,7 @@ pub(crate) mod apply_lag;
 pub(crate) mod change_observer;
 mod comparison;
 pub(crate) mod deferred_reads;
+pub(crate) mod due_raise;
 mod history;
 pub(crate) mod ids;
 pub(crate) mod lease_audit;
@@ -33,6 +34,7 @@ use api::etcdserverpb::{AlarmMember, AlarmType};
 use apply_lag::ApplyLag;
 use comparison::Comparison;
 use deferred_reads::DeferredReads;
+use due_raise::DueRaise;
 use history::History;
 use ids::IdGenerator;
 use lease::Expiry;
@@ -81,6 +83,7 @@ pub(crate) struct Shared {
     pub record_repair: Arc<RecordRepair>,
     pub comparison: Comparison,
     pub history: History,
+    pub due_raise: DueRaise,
     pub changes: Changes,
     pub removal: Removal,
     /// The keys and creators of revoked leases, for an audit log.
@@ -268,8 +271,11 @@ impl Shared {
         let record_repair = Arc::new(RecordRepair::new(&repairs, config.repair));
         record_repair.has_peers.store(machine.cluster().members().len() > 1, Ordering::Relaxed);
         record_repair.attach(&booted.restored.reader);
+        let restored_revision =
+            if config.bootstrap.has_revision_floor { guard.record().restored_revision } else { 0 };
         Self {
             id,
+            due_raise: DueRaise::new(restored_revision),
             repairs,
             record_repair,
             cluster_id: booted.cluster_id,

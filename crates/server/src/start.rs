@@ -209,6 +209,7 @@ impl Server {
             wal: task_channels.wal,
         };
         let mut spawner = Spawner { server: &server, reporter, tasks: JoinSet::new() };
+        tasks::raise::spawn(&mut spawner, backup_target.clone());
         spawner.run(|server| tasks::publish::run(server, joined_version, root_password));
         spawner.run(async |server| {
             tokio::select! {

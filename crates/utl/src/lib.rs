@@ -28,7 +28,7 @@ mod table;
 mod verify;
 
 pub use ctl::table::RESTORE_FLAGS;
-pub use restore::{NO_BUMP_WARNING, chosen_bump, skipped_restore_warning};
+pub use restore::{chosen_bump, keeps_revision, revision_warning, skipped_restore_warning};
 
 use cli::{Call, Exit, Program};
 

@@ -7,7 +7,7 @@ use member::InitialCluster;
 use server::Layout;
 use server::offline::{
     Progress, ProgressFilter, Restore, RestoredMember, clean_up_on_signals, default_bump,
-    has_raised_revision, restore as restore_member,
+    has_raised_revision, restore as restore_member, restore_margin,
 };
 
 /// Returns a callback that logs the progress of a long operation. [`ProgressFilter`] selects the
@@ -79,6 +79,7 @@ pub(crate) fn restore(call: &mut Call) -> Result<(), Exit> {
         initial_advertise_peer_urls: &urls,
         skip_hash_check: call.switch("skip-hash-check"),
         bump_revision: bump,
+        keeps_revision: keeps_revision(call),
     };
     let restored = restore_member(&request, &mut progress_logger(call));
     let RestoredMember { member_id, revision, .. } =
@@ -87,8 +88,9 @@ pub(crate) fn restore(call: &mut Call) -> Result<(), Exit> {
         let fields = [("added-peer-name", quoted(name)), ("added-peer-peer-urls", quoted(urls))];
         log(call, "info", "added member", &fields);
     }
-    if bump == 0 && !has_raised_revision(&snapshot) {
-        log(call, "warn", NO_BUMP_WARNING, &[]);
+    let is_unchanged = bump == 0 && !has_raised_revision(&snapshot);
+    if let Some(warning) = revision_warning(call, revision, is_unchanged) {
+        log(call, "warn", warning, &[]);
     }
     let results = [("local-member-id", quoted(member_id)), ("revision", revision.to_string())];
     log(call, "info", "restored snapshot", &[&paths[..], &results].concat());
@@ -118,9 +120,29 @@ pub fn skipped_restore_warning(call: &Call) -> Option<String> {
         .then(|| format!("nothing was restored, because {dir} already has a member's data"))
 }
 
-/// The warning of a restore that keeps the revision, which `quorate restore` prints too.
-pub const NO_BUMP_WARNING: &str = "clients that resume a watch from before the restore can miss changes: restart \
-    them, or restore with --bump-revision 1000000000 --mark-compacted";
+/// Returns true if `--bump-revision 0` asks for the revision of the file, also after the start.
+#[must_use]
+pub fn keeps_revision(call: &Call) -> bool {
+    call.is_set("bump-revision") && chosen_bump(call) == Some(0)
+}
+
+/// Returns the warning of a restore after which revisions can repeat. `revision` is that of the restored directory, and
+/// `is_unchanged` is true if it was also the cluster's.
+#[must_use]
+pub fn revision_warning(call: &Call, revision: i64, is_unchanged: bool) -> Option<&'static str> {
+    if keeps_revision(call) && is_unchanged {
+        return Some(
+            "clients that resume a watch from before the restore can miss changes: restart them, or restore without \
+             --bump-revision 0",
+        );
+    }
+
+    let has_small_margin = chosen_bump(call).is_none() && restore_margin(revision) == 1;
+    (is_unchanged || has_small_margin).then_some(
+        "Quorate raises the revision when it starts on this directory, but etcd does not, so its watchers can miss \
+         changes: for etcd, restore with --bump-revision 1000000000 --mark-compacted",
+    )
+}
 
 /// Returns the name and the peer URLs of each member in a valid `--initial-cluster`.
 fn members(initial_cluster: &str) -> Vec<(String, String)> {

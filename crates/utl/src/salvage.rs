@@ -28,6 +28,7 @@ pub(crate) fn salvage(call: &mut Call) -> Result<(), Exit> {
         wal_dir: wal_dir.as_deref(),
         into: &into,
         bump_revision: call.number("bump-revision").cast_unsigned(),
+        uses_floor: !call.is_set("bump-revision"),
         allow_no_auth: call.switch("allow-no-auth"),
     };
     clean_up_on_signals().map_err(|error| error_exit(&error))?;

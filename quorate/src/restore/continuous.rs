@@ -2,11 +2,12 @@
 
 use crate::print_to_stderr;
 use crate::progress::Printer;
-use backup::{Goal, REVISION_MARGIN, Replayed};
+use backup::{Goal, Replayed};
 use ctl::backups::{Selection, describe_state, reject_flags};
 use ctl::{Call, Exit, block_on};
 use server::offline::{
-    Progress, Restore, RestoredMember, clean_up_on_signals, create_snapshot_file, restore_replayed,
+    Progress, RAISE_AMOUNT, Restore, RestoredMember, clean_up_on_signals, create_snapshot_file,
+    restore_replayed,
 };
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,9 +24,7 @@ struct Point {
 
 impl Point {
     fn of(call: &Call, replayed: &Replayed) -> Self {
-        let new_revision = replayed
-            .highest_revision
-            .saturating_add(call.number("bump-revision").max(REVISION_MARGIN));
+        let new_revision = replayed.next_revision(call.number("bump-revision"));
         Self { timeline: replayed.timeline, index: replayed.position.index, new_revision }
     }
 
@@ -38,7 +37,7 @@ impl Point {
             index: index.parse().ok()?,
             new_revision: revision.parse().ok()?,
         };
-        (point.new_revision > REVISION_MARGIN).then_some(point)
+        (point.new_revision > RAISE_AMOUNT).then_some(point)
     }
 
     /// Applies `--point`, if it is set.
@@ -72,7 +71,7 @@ fn report(call: &Call, replayed: &Replayed, requested: Option<Point>) -> Point {
     let (machine, point) =
         (&replayed.store.machine, requested.unwrap_or(Point::of(call, replayed)));
     print_to_stderr(&format!(
-        "The backup has {}: {} keys, {} leases, {} users.\nPasswords and locks return as they were then; alarms do not. Revisions continue at {}.\n",
+        "The backup has {}: {} keys, {} leases, {} users.\nPasswords and locks return as they were then; alarms do not. Revisions continue from {}.\n",
         describe_state(replayed),
         replayed.key_count(),
         machine.lessor().list().count(),

@@ -138,6 +138,9 @@ pub(crate) fn options(program: &Program, seed: u64) -> Options {
     let limits = format!("{seed},SNAPSHOT_LOG_BYTES={}", 256 << 20);
     let options = options.env("QUORATE_LIMITS", &limits);
     let options = options.flag(&format!("--snapshot-count={SNAPSHOT_ENTRIES}"));
+    // The model has the revisions of etcd, also after a restore.
+    let options =
+        if program.is_quorate() { options.flag("--revision-floor=false") } else { options };
     if matches!(program.release(), Some("3.4" | "3.5")) {
         return options;
     }

@@ -169,13 +169,13 @@ impl Store {
 
     /// Saves a backup, and returns its path.
     #[must_use]
-    pub fn back_up(&self) -> PathBuf {
-        let backup = self.kubeadm.path("backup.db");
+    pub fn back_up(&self, name: &str) -> PathBuf {
+        let backup = self.kubeadm.path(name);
         output(self.etcdctl(0).args(["snapshot", "save"]).arg(&backup));
         backup
     }
 
-    /// Replaces the data of all members by a backup, with the flags that the manual names for Kubernetes.
+    /// Replaces the data of all members by a backup, with the flags that Kubernetes names for etcd.
     pub async fn restore(&mut self, backup: &Path) {
         self.restore_with(
             "etcdutl",

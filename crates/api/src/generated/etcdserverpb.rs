@@ -5600,6 +5600,12 @@ pub struct RevisionRaise {
     /// The members that can apply this entry.
     #[prost(uint64, repeated, tag = "6")]
     pub members: ::prost::alloc::vec::Vec<u64>,
+    /// The members that could not be asked. They receive this entry once they have shown that they can apply it.
+    #[prost(uint64, repeated, tag = "7")]
+    pub missing: ::prost::alloc::vec::Vec<u64>,
+    /// The Unix time in milliseconds, if the clock of a recovery gave no usable floor. It has no effect on the state.
+    #[prost(int64, tag = "8")]
+    pub rejected_clock: i64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EmptyResponse {}

@@ -1733,6 +1733,15 @@ pub struct FactsResponse {
     /// Describes writes in the backup that this cluster has lost.
     #[prost(string, tag = "59")]
     pub backup_lost_writes: ::prost::alloc::string::String,
+    /// Describes a folder that has lost the backup, and the remedy.
+    #[prost(string, tag = "60")]
+    pub backup_missing_folder: ::prost::alloc::string::String,
+    /// The revision from which the cluster has continued without a raise, although it had lost later ones; or 0.
+    #[prost(int64, tag = "61")]
+    pub unraised_revision: i64,
+    /// The Unix time in milliseconds at which a recovery has found no usable floor for the revision; or 0.
+    #[prost(int64, tag = "62")]
+    pub rejected_clock: i64,
 }
 /// The members, as `owner` lists them after a linearizable read.
 #[derive(Clone, PartialEq, ::prost::Message)]

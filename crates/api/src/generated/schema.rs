@@ -423,6 +423,8 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 4, name: "range_end", json_name: "rangeEnd", kind: Kind::Bytes, repeated: false, oneof: None },
         Field { number: 5, name: "uncertain", json_name: "uncertain", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 6, name: "members", json_name: "members", kind: Kind::Uint64, repeated: true, oneof: None },
+        Field { number: 7, name: "missing", json_name: "missing", kind: Kind::Uint64, repeated: true, oneof: None },
+        Field { number: 8, name: "rejected_clock", json_name: "rejectedClock", kind: Kind::Int64, repeated: false, oneof: None },
     ] },
     Message { name: "etcdserverpb.SnapshotRequest", fields: &[
     ] },
@@ -678,6 +680,9 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 57, name: "ignored_members", json_name: "ignoredMembers", kind: Kind::String, repeated: true, oneof: None },
         Field { number: 58, name: "joins_automatically", json_name: "joinsAutomatically", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 59, name: "backup_lost_writes", json_name: "backupLostWrites", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 60, name: "backup_missing_folder", json_name: "backupMissingFolder", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 61, name: "unraised_revision", json_name: "unraisedRevision", kind: Kind::Int64, repeated: false, oneof: None },
+        Field { number: 62, name: "rejected_clock", json_name: "rejectedClock", kind: Kind::Int64, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.FailedConnection", fields: &[
         Field { number: 1, name: "member", json_name: "member", kind: Kind::Uint64, repeated: false, oneof: None },

@@ -2,8 +2,8 @@
 
 use super::Context;
 use crate::feed::LostWrites;
-use crate::{Result, Timeline, block};
-use lineage::Relation;
+use crate::own_timelines::own_header;
+use crate::{Result, Timeline};
 
 /// `timelines` has the newest last. `continued` is the one that this cluster continues.
 pub(super) fn find(
@@ -19,12 +19,8 @@ pub(super) fn find(
         let (id, end) = (other.id, other.end.revision);
         let gap = gaps.list().iter().find(|gap| (gap.common + 1..gap.raised_to).contains(&end));
         let Some(gap) = gap.filter(|_| Some(id) != continued.map(|own| own.id)) else { continue };
-        let last = block::last_block_if_intact(&*context.target, other.last_object)?;
-        let is_same_cluster = last.is_some_and(|last| {
-            let relation = last.header.beginning.map(|beginning| history.relation(&beginning));
-            last.header.cluster_id == context.header.cluster_id
-                && relation != Some(Relation::Different)
-        });
+        let is_same_cluster =
+            own_header(&*context.target, other, context.header.cluster_id, &history)?.is_some();
         if is_same_cluster && !other.bases.is_empty() {
             let (last, folder) = (gap.last, other.folder());
             let location = go::shell_word(&context.feed.settings.location);

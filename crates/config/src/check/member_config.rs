@@ -98,6 +98,7 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
                 }
             },
             waits_for_restore: raw.is_on(Flag::WaitForRestore),
+            has_revision_floor: raw.is_on(Flag::RevisionFloor),
             stays_removed: raw.is_on(Flag::StayRemoved),
             has_random_peer_port: [Flag::ListenPeerUrls, Flag::InitialAdvertisePeerUrls]
                 .into_iter()

@@ -194,6 +194,7 @@ fn all_flags_are_applied() {
         c.raft.initial_election_tick_advance = false;
     });
     sets("--max-snapshots=0", &|c| c.raft.max_snapshots = usize::MAX);
+    sets("--revision-floor=false", &|c| c.bootstrap.has_revision_floor = false);
     sets("--max-wals=3", &|c| c.raft.max_wals = 3);
     sets("--quota-backend-bytes=5", &|c| c.store.quota_bytes = Some(5));
     sets("--quota-backend-bytes=-1", &|c| c.store.quota_bytes = None);

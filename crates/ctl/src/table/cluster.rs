@@ -173,7 +173,7 @@ pub const RESTORE_FLAGS: &[Flag] = &[
         "bump-revision",
         Kind::Uint,
         "0",
-        "number to add to the revision; if unset, a billion, but 0 under etcd's names",
+        "number to add to the revision; 0 also prevents the raise at the first start",
     ),
     Flag::switch(
         "mark-compacted",

@@ -6,6 +6,7 @@ mod members;
 mod migration;
 mod other_clusters;
 mod rejections;
+mod revisions;
 mod settings;
 mod space;
 mod speed;
@@ -44,6 +45,8 @@ const CHECKS: [fn(&mut Checks<'_>); 41] = [
     settings::authentication,
     settings::earlier_backup,
     settings::lost_writes,
+    revisions::missing_raise,
+    revisions::rejected_clock,
     settings::backup,
     settings::backup_key,
     migration::v2_keys,

@@ -8,13 +8,10 @@ use api::etcdserverpb::RevisionRaise;
 use api::quoratepb::{RaiseRequest, RaiseResponse};
 use apply::{RAISE_AMOUNT, Reply};
 use grpc::{Code, Status};
-use server::Server;
+use server::{CAN_RAISE_CALL, Server};
 
 /// The relayed call that makes the leader raise the revision.
 pub(crate) const RAISE_CALL: &str = "raise";
-
-/// The relayed call to which only members respond that can apply a raise.
-pub(crate) const CAN_RAISE_CALL: &str = "can-raise";
 
 /// The highest result of a raise. JSON clients lose precision above 2^53, and later writes need revisions too.
 const RAISED_MAX: i64 = 1 << 52;

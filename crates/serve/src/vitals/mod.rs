@@ -329,6 +329,8 @@ impl Vitals {
             rejections: self.rejections(),
             foreign_peers: server.foreign_peers(),
             ignored_members: server.ignored_members(),
+            unraised_revision: server.unraised_revision().unwrap_or_default(),
+            rejected_clock: server.rejected_clock(),
             joins_automatically: config.bootstrap.auto_join,
             has_authentication: server.is_auth_enabled(),
             history_share: history_share.unwrap_or_default(),

@@ -89,11 +89,40 @@ async fn poll(server: Server, feed: Arc<Feed>, needs_poll: Arc<Notify>) {
         let reports = replies.request(&server).await;
         let is_confirmed =
             matches!(timeout(2 * POLL_PERIOD, server.linearizable()).await, Ok(Ok(_)));
-        feed.set_history(server.shared.history.guard().record().history.clone());
+        describe_cluster(&server.shared, &feed);
         feed.polled(started, reports, is_confirmed);
         let rest = (started + POLL_PERIOD).saturating_sub(server.shared.now());
         let _ = timeout(rest, needs_poll.notified()).await;
     }
+}
+
+/// Passes the facts to the feed by which the backup recognizes its own cluster.
+fn describe_cluster(shared: &Shared, feed: &Feed) {
+    feed.set_history(shared.history.guard().record().history.clone());
+    let cluster = shared.cluster();
+    let urls = |member: &member::Member| {
+        [member.peer_urls.join(","), member.client_urls.join(",")].join(" ")
+    };
+    feed.set_member_urls(cluster.members().map(urls));
+}
+
+/// Returns the highest revision above `revision` that this cluster has written to its backup. Fails for a folder whose
+/// disk is missing. Blocks.
+pub(crate) fn own_revision_above(
+    shared: &Shared,
+    target: &dyn Target,
+    revision: i64,
+) -> backup::Result<Option<i64>> {
+    let Some(feed) = &shared.backup else { return Ok(None) };
+    if let Some(reason) = folder_record(&shared.dirs).missing_backup(target)? {
+        return Err(backup::Error::Other(reason));
+    }
+    describe_cluster(shared, feed);
+    backup::own_revision_above(target, feed, shared.cluster_id, revision)
+}
+
+fn folder_record(dirs: &Dirs) -> FolderRecord {
+    FolderRecord { fs: Arc::clone(&dirs.history_fs), path: dirs.backup_folders() }
 }
 
 /// The reports of the peers. A slow peer neither delays a poll, nor counts as one that has stopped writing.

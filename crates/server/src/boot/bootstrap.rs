@@ -23,7 +23,7 @@ use crate::log_storage::LogStorage;
 use crate::membership::initial_members::InitialMembers;
 use crate::membership::intent::Intent;
 use crate::membership::join::JoinedCluster;
-use apply::{RestoredMachine, StateMachine};
+use apply::{Floor, RestoredMachine, StateMachine};
 use prost::Message as _;
 use raft::{MemoryStorage, RawNode};
 use raftpb::wal::Metadata;
@@ -101,7 +101,12 @@ fn prepare(dirs: &Dirs) -> Result<Snapshotter, Fatal> {
 
 /// Creates a log for a member that has only a store or etcd's database. The member's id is from the members in that data,
 /// and the cluster's id from the flags. Fails if `recover::member_to_continue` finds no member that may continue.
-pub(super) fn import(config: &Config, intent: Intent, dirs: &Dirs) -> Result<(), Fatal> {
+pub(super) fn import(
+    config: &Config,
+    intent: Intent,
+    dirs: &Dirs,
+    floor: Floor,
+) -> Result<(), Fatal> {
     let in_flags = InitialMembers::of_config(config)?.log_metadata();
     prepare(dirs)?;
     let restored = restore(config, without_log::open_store(config, intent, dirs)?)?;
@@ -128,6 +133,7 @@ pub(super) fn import(config: &Config, intent: Intent, dirs: &Dirs) -> Result<(),
         machine,
         Metadata { node_id: Some(id), ..in_flags },
         (0, HardState::default()),
+        floor,
     )
 }
 
@@ -182,6 +188,7 @@ impl Files {
         config: &Config,
         intent: Intent,
         dirs: &Dirs,
+        floor: Floor,
     ) -> Result<Booted, Fatal> {
         let (id, log_end) = (self.metadata.node_id(), self.log_end());
         if self.store_end() > log_end {
@@ -195,7 +202,7 @@ impl Files {
             let store_end = restored.machine.consistent_index();
             short_log::check_separate_log(config, intent, dirs, store_end)?;
             wal.close()?;
-            recover::continue_log(dirs, &restored.machine, metadata, (log_end, state))?;
+            recover::continue_log(dirs, &restored.machine, metadata, (log_end, state), floor)?;
             drop(restored);
             self = Self::read(config, dirs)?;
         }
@@ -208,7 +215,14 @@ impl Files {
         let is_forced = intent.is_forced() && self.term() > 0;
         if is_forced {
             let machine = &self.restored.machine;
-            force_new_cluster::remove_others(config, machine, &mut self.wal, &self.contents, id)?;
+            force_new_cluster::remove_others(
+                config,
+                machine,
+                &mut self.wal,
+                &self.contents,
+                id,
+                floor,
+            )?;
             self.wal.close()?;
             drop(self.restored);
             self = Self::read(config, dirs)?;

@@ -11,6 +11,7 @@ use crate::membership::decisions::Start;
 use crate::membership::intent::{Force, Intent};
 use crate::repair::journal;
 use crate::repair::own_files::{OwnFiles, store_verifies};
+use apply::Floor;
 use lineage::{Exit, Record};
 use std::sync::Arc;
 
@@ -224,9 +225,9 @@ impl Disk {
         self.files.as_ref().expect("the table repairs only after an examination")
     }
 
-    pub(super) fn restart_log(&mut self) -> Result<(), Fatal> {
+    pub(super) fn restart_log(&mut self, floor: Floor) -> Result<(), Fatal> {
         self.has_restarted_log = true;
-        self.files().repair_log(&self.dirs)?;
+        self.files().repair_log(&self.dirs, floor)?;
         self.repairs.repaired(Part::Log, "the member's store");
         self.refresh()
     }

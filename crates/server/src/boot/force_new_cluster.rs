@@ -18,7 +18,7 @@
 
 use crate::config::Config;
 use crate::error::Fatal;
-use apply::StateMachine;
+use apply::{Floor, HistoryEnd, StateMachine};
 use bytes::Bytes;
 use member::{format_id, promote_context};
 use prost::Message as _;
@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use tracing::{info, warn};
 use wal::{Contents, Wal};
 
-/// Makes `id` the only member, and raises the revision. The caller must read the log again.
+/// Makes `id` the only member, and raises the revision to `floor`. The caller must read the log again.
 ///
 /// # Errors
 /// [`Fatal::Refused`] if the member was removed from the cluster; errors of the log.
@@ -37,6 +37,7 @@ pub(crate) fn remove_others(
     wal: &mut Wal,
     contents: &Contents,
     id: u64,
+    floor: Floor,
 ) -> Result<(), Fatal> {
     let hard_state = contents.hard_state;
     // Applied entries are committed, even if the saved commit index is lower.
@@ -68,8 +69,11 @@ pub(crate) fn remove_others(
         last.index() > machine.consistent_index()
             && apply::raise_in(last.data()).is_some_and(|raise| raise.members == [id])
     });
-    let raise =
-        (!has_raise).then(|| apply::raise_after_loss(id, &kept[end(certain)..], commit + 1, term));
+    let history_end = HistoryEnd::of(machine)
+        .with_unapplied(&kept[end(machine.consistent_index().min(commit))..])
+        .with_uncertain(&kept[end(certain)..]);
+    let raise = (!has_raise)
+        .then(|| apply::raise_after_loss(id, floor.raise(history_end), commit + 1, term));
     let changes = (commit + 1 + u64::from(raise.is_some())..)
         .zip(promotion.into_iter().chain(removals))
         .map(|(index, change)| Entry {
@@ -323,7 +327,7 @@ mod tests {
             wal.save(&hard_state, &entries).expect("the entries are valid");
             let contents = Contents { metadata: Bytes::new(), hard_state, entries };
             let result = single.member.with_machine(|machine| {
-                remove_others(&Config::default(), machine, &mut wal, &contents, own)
+                remove_others(&Config::default(), machine, &mut wal, &contents, own, Floor::Off)
             });
             result.expect("the member was not removed");
             assert_eq!(wal.last_index(), applied + kept + 1 + removed, "{tail:?}");
@@ -375,7 +379,7 @@ mod tests {
         let contents =
             Contents { metadata: Bytes::new(), hard_state: HardState::default(), entries };
         let result = single.member.with_machine(|machine| {
-            remove_others(&Config::default(), machine, &mut wal, &contents, 7)
+            remove_others(&Config::default(), machine, &mut wal, &contents, 7, Floor::Off)
         });
         let error = result.expect_err("the cluster has no member 7").to_string();
         assert!(error.starts_with("--force-new-cluster: member 7 was removed"), "{error}");

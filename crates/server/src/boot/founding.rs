@@ -106,6 +106,7 @@ impl Founding {
             initial_advertise_peer_urls: &config.advertise_peer_urls.join(","),
             skip_hash_check: false,
             bump_revision: offline::default_bump(snapshot),
+            keeps_revision: false,
         };
         let mut filter = ProgressFilter::default();
         let restored = offline::restore(&restore, &mut |progress| {

@@ -71,12 +71,18 @@ pub(super) fn of_restored(
     Ok(is_restored.then_some(record))
 }
 
-/// Sets the origin of a log that starts with a snapshot, and returns true, if no member has run on it yet.
+/// Returns true if no member has run yet on a log that starts with a snapshot. Then sets its origin, and makes the raise of
+/// its revision due.
 fn note_restore(record: &mut Record, machine: &StateMachine, dirs: &Dirs) -> Result<bool, Fatal> {
-    let is_restored = record.run.number == 1 && !record.run.is_inherited;
-    if is_restored {
-        record.history.origin =
-            Some(history_file::origin(machine).map_err(Fatal::image(&dirs.store))?);
+    if !record.run.is_first() {
+        return Ok(false);
     }
-    Ok(is_restored)
+    record.history.origin = Some(history_file::origin(machine).map_err(Fatal::image(&dirs.store))?);
+
+    // Installers restore a store without keys to create a cluster.
+    let revision = machine.mvcc().revision();
+    if revision > 1 && !dirs.exists(&dirs.keep_revision())? {
+        record.restored_revision = revision;
+    }
+    Ok(true)
 }

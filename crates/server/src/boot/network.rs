@@ -26,7 +26,7 @@ use peer::{PeerUrl, SnapshotBody};
 use prost::Message as _;
 use std::io::{self, Read as _};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
@@ -94,9 +94,7 @@ pub(crate) async fn open(
     let (started, mut pause, mut log) = (Instant::now(), PAUSE_MIN, WaitingLog::default());
     loop {
         let mut network = network.clone();
-        let unix_seconds =
-            SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let time = Time { unix_seconds, waited: started.elapsed() };
+        let time = Time { unix_millis: crate::times::unix_millis(), waited: started.elapsed() };
         let attempt = spawn_blocking(move || (opening.advance(&mut network, time), opening));
         let progress;
         (progress, opening) = attempt.await.map_err(Fatal::ended("start"))?;

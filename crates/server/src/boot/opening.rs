@@ -27,6 +27,7 @@ use crate::repair::from_peers::{Fetched, FromPeers};
 use crate::repair::journal;
 use crate::repair::new_id::Obstacle;
 use crate::v2_keys::V3_6;
+use apply::Floor;
 use lineage::Record;
 use member::Version;
 use std::collections::BTreeSet;
@@ -56,8 +57,8 @@ pub(crate) struct Opening {
 /// The time of an attempt.
 #[derive(Debug, Clone, Copy)]
 pub struct Time {
-    /// The Unix time in seconds.
-    pub unix_seconds: u64,
+    /// The Unix time in milliseconds.
+    pub unix_millis: i64,
     /// The time since the first attempt.
     pub waited: Duration,
 }
@@ -174,15 +175,16 @@ impl Opening {
         neighbours: &mut dyn Neighbours,
         time: Time,
     ) -> Result<Option<Progress>, Fatal> {
+        let floor = self.disk.config.revision_floor(time.unix_millis);
         match step {
             Step::Found => return self.found(neighbours, time).map(Some),
             Step::Join => return self.join(neighbours).map(Some),
-            Step::Open => return self.open().map(Some),
-            Step::Force => return self.force(neighbours).map(Some),
+            Step::Open => return self.open(floor).map(Some),
+            Step::Force => return self.force(neighbours, floor).map(Some),
             Step::Search => return self.search(neighbours, time),
             Step::Import => {
                 self.check_first_start(neighbours)?;
-                bootstrap::import(&self.disk.config, self.disk.intent, &self.disk.dirs)?;
+                bootstrap::import(&self.disk.config, self.disk.intent, &self.disk.dirs, floor)?;
                 self.disk.refresh()?;
             }
             Step::Examine => {
@@ -191,7 +193,7 @@ impl Opening {
                     self.check_force(cluster_id, urls, neighbours)?;
                 }
             }
-            Step::RestartLog => self.disk.restart_log()?,
+            Step::RestartLog => self.disk.restart_log(floor)?,
             Step::RewindStore => self.disk.rewind_store()?,
             Step::FetchStore => self.fetch_store(neighbours, time)?,
             Step::NewId => self.take_new_id(neighbours, time)?,
@@ -241,14 +243,14 @@ impl Opening {
         etcd_directory::with_first_import(dirs, &config.migration, || Files::read(config, dirs))
     }
 
-    fn open(&mut self) -> Result<Progress, Fatal> {
+    fn open(&mut self, floor: Floor) -> Result<Progress, Fatal> {
         let Disk { config, dirs, intent, .. } = &self.disk;
         short_log::check_not_overwritten(dirs)?;
-        let booted = self.read_files()?.boot(config, *intent, dirs)?;
+        let booted = self.read_files()?.boot(config, *intent, dirs, floor)?;
         self.finish(booted, None)
     }
 
-    fn force(&mut self, neighbours: &mut dyn Neighbours) -> Result<Progress, Fatal> {
+    fn force(&mut self, neighbours: &mut dyn Neighbours, floor: Floor) -> Result<Progress, Fatal> {
         let files = self.read_files()?;
         if self.disk.saved.is_none() {
             // The forced entries would hide that the store was just restored.
@@ -259,7 +261,7 @@ impl Opening {
             files.restored.machine.cluster().members().filter(|member| !start.is_own(member));
         let urls = others.flat_map(|member| member.peer_urls.clone()).collect();
         self.check_force(files.metadata.cluster_id, urls, neighbours)?;
-        let booted = files.boot(&self.disk.config, self.disk.intent, &self.disk.dirs)?;
+        let booted = files.boot(&self.disk.config, self.disk.intent, &self.disk.dirs, floor)?;
         self.finish(booted, None)
     }
 
@@ -356,7 +358,8 @@ impl Opening {
 
     fn helpers<'a>(&'a self, neighbours: &'a mut dyn Neighbours, time: Time) -> FromPeers<'a> {
         let Disk { config, dirs, repairs, intent, .. } = &self.disk;
-        FromPeers { config, intent: *intent, dirs, repairs, neighbours, now: time.unix_seconds }
+        let now = u64::try_from(time.unix_millis / 1000).unwrap_or_default();
+        FromPeers { config, intent: *intent, dirs, repairs, neighbours, now }
     }
 
     fn fetch_store(&mut self, neighbours: &mut dyn Neighbours, time: Time) -> Result<(), Fatal> {

@@ -16,7 +16,7 @@ use crate::data_dir::log::{self, SKIPPED_TERMS, StoreState, Tail, only_member};
 use crate::error::Fatal;
 use crate::membership::intent::{FirstStart, Intent};
 use crate::membership::peer_urls::is_same_text;
-use apply::StateMachine;
+use apply::{Floor, StateMachine};
 use member::{Cluster, Member};
 use raftpb::HardState;
 use raftpb::wal::Metadata;
@@ -28,6 +28,7 @@ pub(super) fn continue_log(
     machine: &StateMachine,
     metadata: Metadata,
     (log_end, state): (u64, HardState),
+    floor: Floor,
 ) -> Result<(), Fatal> {
     // Manual (recovery): A single member continues from its store. Its last acknowledged writes may be lost.
     // Remedy: Check that the disk does not ignore syncs, and that `--unsafe-no-fsync` is not set.
@@ -37,7 +38,7 @@ pub(super) fn continue_log(
         "the log lacks entries that the store has: continuing from the store; writes that were \
          acknowledged just before the member stopped may be lost"
     );
-    log::restart(dirs, metadata, &StoreState::of(machine), Tail { state, ..Tail::default() })
+    log::restart(dirs, metadata, &StoreState::of(machine), Tail { state, ..Tail::default() }, floor)
 }
 
 /// Rejects a log that was put back after the store had continued without it. `log_term` is the term of the log's

@@ -98,6 +98,16 @@ impl Layout {
         self.member.join("clean-stop")
     }
 
+    /// Returns the empty file with which a restore asks for no raise of the revision.
+    pub(crate) fn keep_revision(&self) -> PathBuf {
+        self.member.join("keep-revision")
+    }
+
+    /// Returns the file with the folders that have had the continuous backup.
+    pub(crate) fn backup_folders(&self) -> PathBuf {
+        self.member.join("backup-folders")
+    }
+
     /// Returns the file with the findings of damage.
     pub(crate) fn journal(&self) -> PathBuf {
         self.member.join("repair")

@@ -3,7 +3,7 @@
 use super::{Dirs, clean_stop};
 use crate::config::Config;
 use crate::error::Fatal;
-use apply::StateMachine;
+use apply::{Floor, HistoryEnd, StateMachine};
 use lineage::Position;
 use member::Cluster;
 use prost::Message as _;
@@ -33,16 +33,17 @@ pub(crate) fn lease_terms(previous: u64, current: u64) -> lease::Terms {
     lease::Terms { current, previous }
 }
 
-/// The last entry of a store, and the members at that entry.
+/// The last entry of a store, and the members and the revision at that entry.
 pub(crate) struct StoreState {
     pub applied: Position,
     pub cluster: Cluster,
+    pub end: HistoryEnd,
 }
 
 impl StoreState {
     pub(crate) fn of(machine: &StateMachine) -> Self {
         let applied = Position { term: machine.term(), index: machine.consistent_index() };
-        Self { applied, cluster: machine.cluster().clone() }
+        Self { applied, cluster: machine.cluster().clone(), end: HistoryEnd::of(machine) }
     }
 }
 
@@ -103,12 +104,13 @@ pub(crate) struct Tail<'a> {
 }
 
 /// Replaces the log, if there is one, by a log that starts at the last entry of `store`. The old files stay, with the
-/// suffix `.broken`. If entries may be lost, the new log ends with a raise of the revision.
+/// suffix `.broken`. If entries may be lost, the new log ends with a raise of the revision to `floor`.
 pub(crate) fn restart(
     dirs: &Dirs,
     metadata: Metadata,
     store: &StoreState,
     Tail { entries, mut state, is_complete }: Tail<'_>,
+    floor: Floor,
 ) -> Result<(), Fatal> {
     let Position { term, index } = store.applied;
     let last_term = entries.last().map_or(term, Entry::term);
@@ -122,8 +124,9 @@ pub(crate) fn restart(
         let committed = entries.partition_point(|entry| entry.index() <= state.commit());
         let is_alone = only_member(&store.cluster).is_some();
         let uncertain = if is_alone { &[] } else { &entries[committed..] };
+        let raise = floor.raise(store.end.with_unapplied(&entries).with_uncertain(uncertain));
         let raise =
-            apply::raise_after_loss(metadata.node_id(), uncertain, last_index + 1, state.term());
+            apply::raise_after_loss(metadata.node_id(), raise, last_index + 1, state.term());
         entries.to_mut().push(raise);
     }
     let (index, term, conf_state) = (Some(index), Some(term), Some(store.cluster.conf_state()));

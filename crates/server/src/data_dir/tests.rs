@@ -117,7 +117,13 @@ fn a_restart_of_the_log_keeps_the_vote_and_the_last_entry() {
     let state = HardState { vote: Some(7), ..old.state };
     let restart = |dirs: &Dirs| {
         let tail = Tail { entries: &entries, state, is_complete: true };
-        log::restart(dirs, Metadata { node_id: Some(1), cluster_id: Some(2) }, &store, tail)
+        log::restart(
+            dirs,
+            Metadata { node_id: Some(1), cluster_id: Some(2) },
+            &store,
+            tail,
+            apply::Floor::Off,
+        )
     };
     interrupt(&fs, restart, |fs, is_done| {
         let log = read(fs);

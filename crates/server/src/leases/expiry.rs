@@ -56,7 +56,8 @@ pub(crate) async fn expire_leases(shared: Arc<Shared>, mut terms: mpsc::Receiver
                 next_check = schedule_check(shared, LEASE_EXPIRY_PERIOD.get());
             }
             () = shared.sleep_until(next_check.unwrap_or_default()), if next_check.is_some() => {
-                if revocations.is_terminated() {
+                // A revocation would use a revision of the lost history.
+                if revocations.is_terminated() && !shared.due_raise.holds_clients() {
                     let due = due_leases(shared);
                     pause = expiry_pause(due.len());
                     revocations.set(revoke(shared, due).fuse());

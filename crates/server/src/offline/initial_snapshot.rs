@@ -9,6 +9,7 @@ use super::unfinished::Unfinished;
 use crate::data_dir::install::open_database;
 use crate::data_dir::remove_dir;
 use crate::error::Fatal;
+use apply::{FROM_CLOCK_MIN, RAISE_AMOUNT, restore_margin};
 use backend::{Bucket, Revision, RevisionKey};
 use bolt::Source as _;
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -32,7 +33,7 @@ pub fn write_initial_snapshot(
     report_progress: &mut ProgressCallback<'_>,
 ) -> Result<(), Fatal> {
     {
-        let revision = replayed.highest_revision.saturating_add(backup::REVISION_MARGIN);
+        let revision = replayed.next_revision(0);
         let mut store = replayed.store;
         store.machine.into_new_cluster(&member::Cluster::default(), revision, (1, FIRST_TERM));
         store.flusher.step(Duration::ZERO, u64::MAX)?;
@@ -131,28 +132,37 @@ pub fn has_raised_revision(path: &Path) -> bool {
             });
             visited.is_ok()
         });
-    visited
-        && !has_members
-        && compact_revision(path).is_ok_and(|revision| revision > backup::REVISION_MARGIN)
+    visited && !has_members && compact_revision(path).is_ok_and(|revision| revision > RAISE_AMOUNT)
 }
 
 /// Returns the number that a restore adds to the revision, unless the operator chooses one. It depends only on the file,
 /// so that all members agree.
 #[must_use]
 pub fn default_bump(path: &Path) -> u64 {
-    if has_raised_revision(path) { 0 } else { backup::REVISION_MARGIN.cast_unsigned() }
+    if has_raised_revision(path) {
+        return 0;
+    }
+    // The restore reports a file that cannot be read. Opening a named pipe would block until a writer opens it.
+    let is_from_clock =
+        path.is_file() && has_record_from(path, FROM_CLOCK_MIN + 1).unwrap_or(false);
+    restore_margin(FROM_CLOCK_MIN + i64::from(is_from_clock)).cast_unsigned()
 }
 
 /// Returns true if a snapshot was made at or after this revision of its cluster.
 pub(crate) fn covers_revision(path: &Path, revision: i64) -> Result<bool, Fatal> {
     let compacted = compact_revision(path)?;
     if has_raised_revision(path) {
-        return Ok(revision <= compacted - backup::REVISION_MARGIN);
+        return Ok(revision.saturating_add(restore_margin(revision)) <= compacted);
     }
     // A store without changes has the revision 1, and no record of it.
     if revision <= compacted.max(1) {
         return Ok(true);
     }
+    has_record_from(path, revision)
+}
+
+/// Returns true if a snapshot has a record with this revision or a later one.
+fn has_record_from(path: &Path, revision: i64) -> Result<bool, Fatal> {
     let database = open_database(&OsFs, path)?;
     let first = RevisionKey::new(Revision { main: revision, sub: 0 }, false);
     let has_record = || -> bolt::Result<bool> {

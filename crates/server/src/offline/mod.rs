@@ -22,6 +22,7 @@ pub use directory::replace_database;
 pub use entries::first_release;
 pub use export::{Export, Exported, export};
 // Returns a message for the user if a file is obviously not a database.
+pub use apply::{RAISE_AMOUNT, restore_margin};
 pub use file_kind::not_a_database;
 pub(crate) use initial_snapshot::covers_revision;
 pub use initial_snapshot::{

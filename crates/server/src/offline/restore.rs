@@ -6,11 +6,11 @@
 //!
 //! Source: etcd `etcdutl/snapshot/v3_snapshot.go`.
 
-use super::directory::{NewMember, check_new};
+use super::directory::{NewMember, check_new, write_database};
 use super::{Progress, ProgressCallback, not_a_database};
 use crate::config::{BootstrapConfig, Config};
-use crate::data_dir::Layout;
 use crate::data_dir::install::open_database;
+use crate::data_dir::{Layout, replace_file};
 use crate::error::Fatal;
 use crate::membership::initial_members::InitialMembers;
 use aws_lc_rs::digest::{Context, Digest, SHA256};
@@ -47,6 +47,8 @@ pub struct Restore<'a> {
     /// before the new revision is then compacted, so that clients with watches read all keys again. With 0, the
     /// revision and the history stay unchanged.
     pub bump_revision: u64,
+    /// Whether the restored cluster must not raise its revision when it starts.
+    pub keeps_revision: bool,
 }
 
 /// The result of a restore.
@@ -119,7 +121,13 @@ pub(crate) fn write_member(
         bump: i64::try_from(restore.bump_revision).unwrap_or(i64::MAX),
         last: Revision::default(),
     };
-    new.write_on(fs, log_options, &mut database, bytes, report_progress)?;
+    new.write_with(&fs, log_options, &mut |member| {
+        let layout = Layout::inside(member);
+        if restore.keeps_revision {
+            replace_file(&*fs, &layout.keep_revision(), b"")?;
+        }
+        write_database(&*fs, &layout.database(), &mut database, bytes, report_progress)
+    })?;
     // A store without keys has revision 1.
     let (member_id, revision) = (format_id(initial.own_member().id), database.last.main.max(1));
     Ok(RestoredMember { member_id, revision, members })

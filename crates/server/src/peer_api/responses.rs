@@ -122,6 +122,9 @@ async fn respond(
                 server.shared.backup.as_ref().map(|feed| feed.report()).unwrap_or_default();
             http_response(StatusCode::OK, "application/protobuf", report.encode_to_vec())
         }),
+        Path::AwaitsRaise => {
+            get_only(&request, || json(server.shared.due_raise.holds_clients().to_string()))
+        }
         Path::RenewMany => leader::renew_many(server, request).await,
         Path::Join | Path::Digest | Path::Records if has_other_cluster_id(server, &request) => {
             http_error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch")

@@ -26,6 +26,9 @@ const JOIN_PATH: &str = "/quorate/join";
 /// create. Only members that run Quorate support it.
 const NEW_CLUSTER_PATH: &str = "/quorate/new-cluster";
 
+/// The relayed call to which only members respond that can apply a raise of the revision.
+pub const CAN_RAISE_CALL: &str = "can-raise";
+
 const PROMOTE_PREFIX: &str = "/members/promote/";
 const PROMOTING_PREFIX: &str = "/quorate/promoting/";
 const TICKET_PREFIX: &str = "/quorate/ticket/";
@@ -81,11 +84,13 @@ pub(crate) enum Path {
     Times(i64),
     /// The progress of the continuous backup. Only Quorate supports this request.
     Backup,
+    /// Whether the member holds its clients for a raise of the revision. Only Quorate supports this request.
+    AwaitsRaise,
 }
 
 impl Path {
     /// The paths without parameters.
-    const FIXED: [(&str, Path); 18] = [
+    const FIXED: [(&str, Path); 19] = [
         ("/version", Path::Version),
         ("/members", Path::Members),
         ("/members/hashkv", Path::HashKv),
@@ -104,6 +109,7 @@ impl Path {
         ("/quorate/identity", Path::Identity),
         ("/quorate/records", Path::Records),
         ("/quorate/backup", Path::Backup),
+        ("/quorate/awaits-raise", Path::AwaitsRaise),
     ];
 
     /// Parses the path of a request. Returns `None` if it is not one of these paths.

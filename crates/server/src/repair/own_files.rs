@@ -12,6 +12,7 @@ use crate::error::Fatal;
 use crate::membership::decisions::Start;
 use crate::membership::initial_members::InitialMembers;
 use crate::membership::intent::{FirstStart, Intent};
+use apply::Floor;
 use lineage::{Position, Progress, Record};
 use member::{Cluster, Member};
 use prost::Message as _;
@@ -154,15 +155,21 @@ impl OwnFiles {
     }
 
     /// Starts the log again at the member's own store.
-    pub(crate) fn repair_log(&self, dirs: &Dirs) -> Result<(), Fatal> {
+    pub(crate) fn repair_log(&self, dirs: &Dirs, floor: Floor) -> Result<(), Fatal> {
         self.restart_log(
             dirs,
             self.store.as_ref().expect("otherwise, the damaged part is the store"),
+            floor,
         )
     }
 
     /// Replaces the log by one that starts at the last entry of `store`, with the same vote and the same later entries.
-    pub(crate) fn restart_log(&self, dirs: &Dirs, store: &StoreState) -> Result<(), Fatal> {
+    pub(crate) fn restart_log(
+        &self,
+        dirs: &Dirs,
+        store: &StoreState,
+        floor: Floor,
+    ) -> Result<(), Fatal> {
         let Position { term, index } = store.applied;
         assert!(index >= self.log.data_start(), "the store has the data that the log lacks");
         let (entries, is_complete) = (self.log.entries_after(index, term), self.has_promises());
@@ -176,7 +183,13 @@ impl OwnFiles {
             );
         }
         let metadata = Metadata { node_id: Some(self.id), cluster_id: self.cluster_id };
-        log::restart(dirs, metadata, store, Tail { entries, state: self.log.state, is_complete })
+        log::restart(
+            dirs,
+            metadata,
+            store,
+            Tail { entries, state: self.log.state, is_complete },
+            floor,
+        )
     }
 }
 

@@ -42,7 +42,7 @@ fn first_file(fs: &MemFs, dir: &str) -> PathBuf {
 
 fn start(fs: &MemFs, config: Config) -> Result<Option<Member>, Fatal> {
     let (time, launch) = (
-        Time { unix_seconds: 0, waited: <_>::default() },
+        Time { unix_millis: 0, waited: <_>::default() },
         Launch { clock: Arc::default(), unix_millis: 1 },
     );
     Starting::new(config, &disk(fs), 2)?.advance(&mut Isolated(None), time, launch)
@@ -94,7 +94,7 @@ fn the_log_of_a_restored_member_does_not_replace_its_store() {
     let mut image = filled(&MemFs::new()).member.with_machine(|machine| machine.image());
     bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database).unwrap();
     fs.open(Path::new("/backup"), OpenMode::CreateNew).unwrap().write_at(&database, 0).unwrap();
-    disk(&fs).restore(&config(), Path::new("/backup")).unwrap();
+    disk(&fs).restore(&config(), Path::new("/backup"), 0).unwrap();
     assert_eq!(keys_after_start(&fs).unwrap(), KEYS);
     fs.remove_dir_all(Path::new("/data/member/store")).unwrap();
     let snap = Path::new("/data/member/snap");

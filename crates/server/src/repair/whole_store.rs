@@ -67,6 +67,7 @@ pub(super) fn install(dirs: &Dirs, files: &OwnFiles, new: &StoreState) -> Result
         files.has_promises(),
         "a newer store would hide that the log has lost votes or entries"
     );
-    files.restart_log(dirs, new)?;
+    // No entry is lost, so the revision is not raised.
+    files.restart_log(dirs, new, apply::Floor::Off)?;
     store::replace(dirs, Some(&dirs.new_store()), OldStore::Keep)
 }

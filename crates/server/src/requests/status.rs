@@ -253,6 +253,7 @@ impl Server {
     pub async fn has_data(&self) -> bool {
         let caught_up = async {
             self.own_log_applied().await;
+            self.shared.due_raise.released().await;
             catch_up(&self.shared).await;
         };
         tokio::select! {
@@ -282,6 +283,20 @@ impl Server {
         };
         // The sender lives as long as this handle.
         drop(applied.wait_for(served_before).await);
+    }
+
+    /// Returns the revision from which the cluster has continued without a raise, although it had lost later ones.
+    #[must_use]
+    pub fn unraised_revision(&self) -> Option<i64> {
+        let due_raise = &self.shared.due_raise;
+        let kept = due_raise.loss().filter(|_| !due_raise.holds_clients())?.kept;
+        self.view().gaps().list().iter().all(|gap| gap.raised_to <= kept).then_some(kept)
+    }
+
+    /// Returns the Unix time in milliseconds that gave no floor for the last raise that this process has applied, or 0.
+    #[must_use]
+    pub fn rejected_clock(&self) -> i64 {
+        self.shared.due_raise.rejected_clock()
     }
 
     /// Waits until the member starts to stop, for any reason.

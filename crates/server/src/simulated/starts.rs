@@ -19,6 +19,7 @@ use crate::membership::neighbours::{ImageRefusal, ImageRequest, Neighbours, Refu
 use crate::metrics::Metrics;
 use crate::offline::{Restore, write_member};
 use crate::shared::{Clock, Process};
+use apply::{Floor, HistoryEnd};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -181,7 +182,7 @@ pub(super) fn open_intact(
     let config = Config { repair: RepairMode::Off, ..for_opening(config) };
     let mut opening =
         Opening::new(config, dirs, Arc::default(), None, random, ReadRetries::counted(0))?;
-    match opening.advance(&mut neighbours, Time { unix_seconds: 0, waited: Duration::MAX })? {
+    match opening.advance(&mut neighbours, Time { unix_millis: 0, waited: Duration::MAX })? {
         Progress::Opened(opened) => Ok(*opened),
         Progress::Searching(_) | Progress::Waiting => Err(opening.into_error()),
     }
@@ -236,11 +237,16 @@ impl Member {
 }
 
 impl Disk {
-    /// Creates the data directory from a backup on this disk.
+    /// Creates the data directory from a backup on this disk, and adds `bump_revision` to its revision.
     ///
     /// # Errors
     /// [`Fatal`].
-    pub fn restore(&self, config: &Config, snapshot: &Path) -> Result<(), Fatal> {
+    pub fn restore(
+        &self,
+        config: &Config,
+        snapshot: &Path,
+        bump_revision: u64,
+    ) -> Result<(), Fatal> {
         let restore = Restore {
             snapshot,
             data_dir: config.data_dir.clone(),
@@ -250,7 +256,8 @@ impl Disk {
             initial_cluster_token: config.bootstrap.initial_cluster_token.clone(),
             initial_advertise_peer_urls: &config.advertise_peer_urls.join(","),
             skip_hash_check: true,
-            bump_revision: 0,
+            bump_revision,
+            keeps_revision: false,
         };
         write_member(
             Arc::clone(&self.fs),
@@ -279,6 +286,7 @@ impl Disk {
         restored.flusher.step(Duration::ZERO, u64::MAX)?;
         restored.flusher.sync()?;
         let tail = Tail { is_complete: true, ..Tail::default() };
-        log::restart(&dirs, initial.log_metadata(), &StoreState { applied, cluster }, tail)
+        let store = StoreState { applied, cluster, end: HistoryEnd::new(revision, revision) };
+        log::restart(&dirs, initial.log_metadata(), &store, tail, Floor::Off)
     }
 }

@@ -4,6 +4,7 @@ use super::Member;
 use crate::requests::catch_up::catch_up;
 use crate::requests::no_space::is_active;
 use crate::requests::propose::{result_of, waiter};
+use crate::tasks::raise;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
 use std::sync::Arc;
@@ -24,6 +25,23 @@ impl Member {
             let _ = sender.send(shared.applied_index());
         });
         result
+    }
+
+    /// Returns true if the member was restored, and has applied neither a raise nor a write since.
+    #[must_use]
+    pub fn is_raise_due(&self) -> bool {
+        raise::is_due(self.shared())
+    }
+
+    /// Proposes the raise after a restore, if this leader must do so now, and returns true if it has. `confirmed` are the
+    /// ids of the connected members.
+    pub fn propose_due_raise(&self, confirmed: &[u64], unix_millis: i64) -> bool {
+        let Some(raise) = raise::due_entry(self.shared(), confirmed, unix_millis) else {
+            return false;
+        };
+        let request = InternalRaftRequest { revision_raise: Some(raise), ..<_>::default() };
+        self.submit_as_leader(request, Box::new(drop));
+        true
     }
 
     /// Raises the NOSPACE alarm whenever a write crosses the quota, and then responds to that write. The task of a server

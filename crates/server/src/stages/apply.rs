@@ -292,7 +292,8 @@ impl<O: EventHandler> ApplyStage<O> {
         if let Some(Ok(Reply::Raised { from, to })) = applied.as_ref().map(|done| &done.reply) {
             tracing::info!(from, to, "raised the revision");
         }
-        if apply::raise_in(entry.data()).is_some() {
+        if let Some(raise) = apply::raise_in(entry.data()) {
+            self.shared.due_raise.note_clock(raise.rejected_clock);
             // New members need a snapshot in its place, and so does another program that continues with these files.
             snapshot::request_snapshot(&self.shared);
         }

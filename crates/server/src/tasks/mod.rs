@@ -11,6 +11,7 @@ pub(crate) mod own_removal;
 mod periods;
 pub(crate) mod promotion;
 pub(crate) mod publish;
+pub(crate) mod raise;
 pub(crate) mod space;
 mod timeouts;
 

@@ -82,6 +82,7 @@ pub(crate) async fn run(
     // Quorate applied such writes, while the other members rejected them. To detect this, `corruption/unchecked.rs`
     // compares the keys with those of the other members, and then clears the flag. Serve no clients before that.
     let _ = server.shared.comparison.unchecked.subscribe().wait_for(|unchecked| !unchecked).await;
+    server.shared.due_raise.released().await;
     if let Some(password) = root_password {
         password.require_authentication(&server).await;
     }

@@ -58,7 +58,7 @@ async fn kubernetes_survives_a_killed_leader_a_rolling_restart_and_a_restore() {
     .await;
     plane.store.wait_for_equal_hashes().await;
 
-    let backup = plane.store.back_up();
+    let backup = plane.store.back_up("backup.db");
     let late = json!({"metadata": {"name": "late"}});
     api.send("POST", &format!("{NAMESPACE}/configmaps"), &late).await.unwrap();
     let cached = format!("{NAMESPACE}/configmaps/late?resourceVersion=0");
@@ -99,7 +99,7 @@ async fn deleted_objects_come_back_and_stay() {
     api.send("POST", &maps, &json!({"metadata": {"name": "c"}, "data": {"level": "info"}}))
         .await
         .unwrap();
-    let snapshot = plane.store.back_up().display().to_string();
+    let snapshot = plane.store.back_up("backup.db").display().to_string();
     let delete = async |path: &str| {
         api.send("DELETE", path, &json!({})).await.unwrap();
         wait_until("the object is deleted", async || is_absent(api, path).await).await;

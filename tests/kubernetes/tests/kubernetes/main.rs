@@ -108,6 +108,15 @@ fn a_policy_guards_upgrades_if_the_rendering_cannot_check_the_pods() {
         let objects = chart.render(NAME, &json!({"global": cluster}).to_string(), &[flag]).unwrap();
         let policy = objects.iter().find(|object| object["kind"] == "ValidatingAdmissionPolicy");
         assert_eq!(policy.is_some(), has_policy, "{cluster} {flag}");
+
+        // Helm never deletes the policy that reads the StatefulSet, so an annotation turns it on and off.
+        let annotations = &object(&objects, "StatefulSet", NAME)["metadata"]["annotations"];
+        assert_eq!(annotations["quorate/upgrade-guard"].is_string(), has_policy, "{flag}");
+        let kept = objects.iter().filter(|object| {
+            object["metadata"]["name"] == format!("{NAME}.{NAMESPACE}.upgrade-guard")
+                && object["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
+        });
+        assert_eq!(kept.count(), if has_policy { 2 } else { 0 }, "{cluster} {flag}");
     }
 }
 

@@ -25,35 +25,42 @@ async fn create(api: &Api, name: &str) {
     wait_until(name, async || try_create(api, CONFIG_MAPS, name).await || exists().await).await;
 }
 
+/// Creates objects that the informer receives, and that the next recovery loses.
+async fn create_lost(api: &Api, informer: &Informer, event: &str) {
+    for number in 0..20 {
+        create(api, &format!("lost-{event}-{number}")).await;
+    }
+    informer.wait_until_equal(api).await;
+}
+
+async fn assert_recovered(api: &Api, informer: &Informer, event: &str) {
+    create(api, event).await;
+    let copy = informer.wait_until_equal(api).await;
+    let has_lost = copy.keys().any(|name| name.starts_with("lost"));
+    assert!(copy.contains_key(event) && !has_lost, "{event}: {copy:?}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_follows_a_restore_and_a_forced_member() {
+async fn a_client_follows_a_forced_member_and_repeated_restores() {
     let Some(mut plane) = ControlPlane::start(&subject(), &[], &[]).await else { return };
     let api = plane.api.clone();
     let informer = Informer::start(&api, CONFIG_MAPS);
-    let backup = plane.store.back_up();
-    for event in ["restore", "force"] {
-        if event == "force" {
-            plane.store.stop(0).await;
-        }
-        for number in 0..20 {
-            create(&api, &format!("lost-{event}-{number}")).await;
-        }
-        informer.wait_until_equal(&api).await;
-        match event {
-            "force" => plane.store.continue_alone(0),
-            _ => {
-                plane
-                    .store
-                    .restore_with("quorateutl", &["snapshot", "restore", backup.to_str().unwrap()])
-                    .await
-            }
-        }
-        create(&api, event).await;
-        let copy = informer.wait_until_equal(&api).await;
-        assert!(
-            copy.contains_key(event) && !copy.keys().any(|name| name.starts_with("lost")),
-            "{copy:?}"
-        );
+    let before_force = plane.store.back_up("before.db");
+
+    plane.store.stop(0).await;
+    create_lost(&api, &informer, "force").await;
+    plane.store.continue_alone(0);
+    assert_recovered(&api, &informer, "force").await;
+    let after_force = plane.store.back_up("after.db");
+
+    for (event, tool, file) in [
+        ("first", "quorateutl", &after_force),
+        ("second", "quorateutl", &after_force),
+        ("older", "etcdutl", &before_force),
+    ] {
+        create_lost(&api, &informer, event).await;
+        plane.store.restore_with(tool, &["snapshot", "restore", file.to_str().unwrap()]).await;
+        assert_recovered(&api, &informer, event).await;
     }
     plane.assert_running();
 }

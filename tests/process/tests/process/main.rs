@@ -19,6 +19,7 @@ mod demo;
 mod discovery;
 mod doctor;
 mod early_responses;
+mod floor;
 mod force_new_cluster;
 mod frames;
 mod hash;

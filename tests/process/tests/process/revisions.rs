@@ -1,5 +1,6 @@
 //! A raised revision: clients of another past must list again, and all others notice nothing.
 
+use crate::floor::{floor, raised_revision};
 use crate::moving::{assert_fails, assert_succeeds, ctl, next_keys, put};
 use crate::rejoin::client;
 use client::{Client, Config, Error, EtcdError, Get, Put};
@@ -8,9 +9,9 @@ use std::slice::from_ref;
 use testkit::eventually;
 use tokio::task::block_in_place;
 
-const BILLION: i64 = 1_000_000_000;
+pub(crate) const BILLION: i64 = 1_000_000_000;
 
-async fn assert_canceled(client: &Client, start: i64, expected: i64) {
+pub(crate) async fn assert_canceled(client: &Client, start: i64, expected: i64) {
     let mut watcher = client.watch("k").prefix().revision(start).await.expect("the watch starts");
     let response = watcher.next().await;
     assert!(
@@ -143,11 +144,13 @@ async fn a_forced_member_reports_the_writes_in_its_backup() {
     }
     let member = &mut cluster.members[behind];
     member.set_flags(&[flags[0], flags[1], "--force-new-cluster"]);
+    let earliest = floor();
     block_in_place(|| member.restart());
 
     let kv = client(from_ref(member));
-    assert_eq!(put(&kv, "k-new").await, common + BILLION + 1);
-    assert_canceled(&kv, lost + 1, common + BILLION).await;
+    let raised = raised_revision(member, earliest).await;
+    assert_eq!(put(&kv, "k-new").await, raised + 1);
+    assert_canceled(&kv, lost + 1, raised).await;
     let mut watcher = kv.watch("k").prefix().revision(common).await.unwrap();
     assert_eq!(next_keys(&mut watcher).await, ["k-common", "k-new"]);
     let rehearsal = assert_succeeds(member, "rehearse", "equals");
@@ -172,10 +175,12 @@ async fn an_only_member_without_its_log_raises_and_keeps_its_history() {
     let old = put(&kv, "k1").await;
     block_in_place(|| server.stop());
     std::fs::remove_dir_all(server.data_dir().join("member/wal")).unwrap();
+    let earliest = floor();
     block_in_place(|| server.restart());
-    assert_eq!(put(&kv, "k2").await, old + BILLION + 1);
+    let raised = raised_revision(&server, earliest).await;
+    assert_eq!(put(&kv, "k2").await, raised + 1);
     assert_eq!(kv.get("k1").revision(old).await.unwrap().count, 1);
-    assert_canceled(&kv, old + 2, old + BILLION).await;
+    assert_canceled(&kv, old + 2, raised).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

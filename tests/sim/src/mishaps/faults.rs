@@ -4,7 +4,6 @@ use super::coverage::Point;
 use super::host::{Host, Ticks, Volume};
 use super::links::database;
 use super::world::{FAULT_PHASE, Fork, World};
-use apply::StateMachine;
 use server::simulated::Change;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -86,8 +85,12 @@ impl World {
                 self.hosts[n].copies.push(copy);
             }
             30..=37 => {
-                let image = self.member(n).map(|member| member.with_machine(StateMachine::image));
-                self.backups.extend(image.and_then(database));
+                let backup = self.member(n).and_then(|member| {
+                    member.with_machine(|machine| {
+                        Some((machine.mvcc().revision(), database(machine.image())?))
+                    })
+                });
+                self.backups.extend(backup);
             }
             _ => {}
         }
@@ -101,7 +104,10 @@ impl World {
         let count = self.rng.pick(&[1, 1, 1, 2, size - 1, size]);
         let several = (0..count).map(|offset| (n + offset) % size);
         self.note(format_args!("{mishap:?}: host {n}, count {count}"));
-        self.watchers.has_other_mishap |= !matches!(mishap, Mishap::Force | Mishap::Removal);
+        self.watchers.has_other_mishap |= !matches!(
+            mishap,
+            Mishap::Force | Mishap::Removal | Mishap::EqualBackups | Mishap::DifferentBackups
+        );
         match mishap {
             Mishap::LostDisks => several.for_each(|n| {
                 self.coverage.hit(Point::LostDisks);
@@ -170,6 +176,10 @@ impl World {
             return;
         }
         self.coverage.hit(kind);
+        self.coverage.add(Point::RepeatedRestores, u64::from(self.recoveries.restores > 0));
+        self.recoveries.restores += 1;
+        // etcd's tool adds nothing to the revision.
+        let is_own_tool = self.now.is_multiple_of(2);
         let (count, mut index) = (
             self.size - usize::from(self.rng.per_mille(400)),
             self.random_below(self.backups.len()),
@@ -183,14 +193,19 @@ impl World {
             .map(|member| (member.name, member.id))
             .collect();
         for n in 0..count {
-            let (volume, path) = (
-                Volume { id: ids[&self.hosts[n].config.name], ..Volume::default() },
-                Path::new("/backup"),
-            );
+            let (revision, bytes) = &self.backups[index];
+            let bump = if is_own_tool { apply::restore_margin(*revision) } else { 0 };
+            let restore = if *revision > 1 { self.recoveries.restores } else { 0 };
+            let volume =
+                Volume { id: ids[&self.hosts[n].config.name], restore, ..Volume::default() };
+            let path = Path::new("/backup");
             let file = volume.fs.open(path, OpenMode::CreateNew).expect("the disk works");
-            file.write_at(&self.backups[index], 0).expect("the disk works");
+            file.write_at(bytes, 0).expect("the disk works");
             self.hosts[n].config.bootstrap.initial_cluster = initial_cluster.clone();
-            volume.disk().restore(&self.hosts[n].config, path).expect("the backup is intact");
+            volume
+                .disk()
+                .restore(&self.hosts[n].config, path, bump.cast_unsigned())
+                .expect("the backup is intact");
             self.mount(n, volume, Point::LostByRestore);
             if kind == Point::DifferentBackups && self.rng.coin() {
                 index = self.random_below(self.backups.len());

@@ -12,6 +12,7 @@ mod faults;
 mod host;
 mod links;
 mod neighbours;
+mod recoveries;
 mod starts;
 mod watchers;
 mod world;

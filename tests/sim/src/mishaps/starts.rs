@@ -11,9 +11,6 @@ use server::simulated::{Launch, Starting, Time};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The length of a tick for the limit of repairs, so that a run has several days.
-const TICK_SECONDS: u64 = 600;
-
 impl World {
     /// Does the next step of a host without a running member.
     pub(super) fn start_or_search(&mut self, n: usize) {
@@ -40,6 +37,7 @@ impl World {
     }
 
     fn advance_start(&mut self, n: usize) -> Result<(), Fatal> {
+        let unix_millis = self.wall_clock(n);
         let (host, now) = (&mut self.hosts[n], self.now);
         let (mut starting, random, since) = match host.starting.take() {
             Some(waiting) => waiting,
@@ -51,10 +49,7 @@ impl World {
         let (clock, before) = (Arc::default(), starting.repair_status());
         let launch =
             Launch { clock: Arc::clone(&clock), unix_millis: now * TICK_MILLIS + n as u64 };
-        let time = Time {
-            unix_seconds: now * TICK_SECONDS,
-            waited: Duration::from_millis((now - since) * TICK_MILLIS),
-        };
+        let time = Time { unix_millis, waited: Duration::from_millis((now - since) * TICK_MILLIS) };
         let mut surroundings = Surroundings { world: self, from: n, admitted: None };
         let member = starting.advance(&mut surroundings, time, launch)?;
         let (admitted, status) = (surroundings.admitted, starting.repair_status());
@@ -116,6 +111,7 @@ impl World {
             .for_each(|process| process.writes_at_start = process.writes.clone());
         if is_forced && greeting.history.forced_at > 0 {
             self.coverage.hit(Point::Forced);
+            self.read_floor(n);
             self.damaged.extend(voters.iter().filter(|voter| **voter != id));
             (self.hosts[n].volume.loss, self.hosts[n].volume.damage.promised) =
                 (None, <_>::default());

@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 
 const NO_LOST_WRITES: &str = "no watcher continues across lost writes";
 const NO_FALSE_GAP: &str = "a watcher of the common past notices nothing";
+const NO_STEP_BACK: &str = "a restored cluster serves above all revisions that clients have seen";
 const ONLY_LISTED: &str = "only the members that a raise lists receive it";
 
 /// Far below the amount of a forced start, which promises nothing about a larger raise that its member has missed.
@@ -25,7 +26,7 @@ pub(super) struct Watchers {
     rng: Rng,
     has_raises: bool,
     positions: Vec<Position>,
-    /// Whether a mishap other than a forced start has happened. Clients are not protected from an unnoticed rollback.
+    /// Whether a mishap other than a forced start or a restore has happened. Clients are not protected from an unnoticed rollback.
     pub has_other_mishap: bool,
 }
 
@@ -35,6 +36,13 @@ struct Position {
     revision: i64,
     writes: Writes,
     forks: BTreeSet<usize>,
+    /// The number of earlier restores.
+    restores: u64,
+}
+
+enum Resumed {
+    Canceled,
+    Continues,
 }
 
 impl Watchers {
@@ -55,14 +63,22 @@ impl World {
             return;
         };
         let (revision, writes) = (process.revision, process.writes.clone());
-        let seen = Position { revision, writes, forks: host.volume.forks.clone() };
+        let forks = host.volume.forks.clone();
+        let seen = Position { revision, writes, forks, restores: self.recoveries.restores };
         let Watchers { rng, positions, has_other_mishap: false, .. } = &mut self.watchers else {
             return;
         };
         positions.push(seen);
         let index = usize::try_from(rng.below(positions.len() as u64)).expect("it is a usize");
         let position = positions[index].clone();
-        self.resume_watch(n, &position);
+        if !self.has_reliable_floors() {
+            return;
+        }
+        if self.recoveries.restores == 0 {
+            self.resume_after_forks(n, &position);
+        } else if position.restores < self.hosts[n].volume.restore {
+            self.resume_after_restore(n, &position);
+        }
     }
 
     fn raise(&mut self, n: usize) {
@@ -75,10 +91,10 @@ impl World {
         self.note(format_args!("the leader of {n} raises the revision"));
     }
 
-    fn resume_watch(&mut self, n: usize, seen: &Position) {
-        let host = &mut self.hosts[n];
+    fn resume_after_forks(&mut self, n: usize, seen: &Position) {
+        let host = &self.hosts[n];
         // The promise does not cover a member that was left behind, nor two forced starts of different copies.
-        let (true, Some(process)) = (seen.forks.is_subset(&host.volume.forks), &mut host.process)
+        let (true, Some(process)) = (seen.forks.is_subset(&host.volume.forks), &host.process)
         else {
             return;
         };
@@ -86,7 +102,35 @@ impl World {
         if is_same_history && process.revision < seen.revision {
             return;
         }
-        let (member, items) = (&mut process.member, Items::default());
+
+        match self.resume_watch(n, seen) {
+            Resumed::Canceled if is_same_history => {
+                self.violated(NO_FALSE_GAP, format!("{n} cancels a watch at {}", seen.revision))
+            }
+            Resumed::Canceled => self.coverage.hit(Point::WatchesCanceled),
+            Resumed::Continues => {
+                self.coverage.add(Point::WatchesAcrossForce, u64::from(!is_same_history))
+            }
+        }
+    }
+
+    /// `seen` is from before the restore, but can be from any history.
+    fn resume_after_restore(&mut self, n: usize, seen: &Position) {
+        let revision = self.hosts[n].process.as_ref().map_or(0, |process| process.revision);
+        if revision <= seen.revision {
+            self.violated(
+                NO_STEP_BACK,
+                format!("{n} is at {revision}, a client at {}", seen.revision),
+            );
+        }
+        self.resume_watch(n, seen);
+        self.coverage.hit(Point::WatchesAfterRestore);
+    }
+
+    /// Starts a watch after `seen`, and checks that it continues only if the member has the same writes up to there.
+    fn resume_watch(&mut self, n: usize, seen: &Position) -> Resumed {
+        let member = &mut self.process(n).expect("the member serves").member;
+        let items = Items::default();
         let stream =
             member.open_watch_stream(Box::new(Outbox { items: items.clone(), capacity: 4 }));
         let (key, range_end, start_revision) = ("0".into(), "a".into(), seen.revision + 1);
@@ -95,21 +139,26 @@ impl World {
             member.run(Stage::Watch).expect("this stage does not fail");
         }
         member.run(Stage::CatchUp).expect("this stage does not fail");
-        let is_canceled =
-            items.lock().iter().any(|item| matches!(item, WatchItem::Canceled { .. }));
-        let stored = writes_up_to(&member.view(), seen.revision).expect("the store is readable");
-        let text = format!("{n} has {stored:?} at {}, the client {:?}", seen.revision, seen.writes);
-        match is_canceled {
-            true if is_same_history => self.violated(NO_FALSE_GAP, text),
-            true => self.coverage.hit(Point::WatchesCanceled),
-            false if stored != seen.writes => self.violated(NO_LOST_WRITES, text),
-            false => self.coverage.add(Point::WatchesAcrossForce, u64::from(!is_same_history)),
+        if items.lock().iter().any(|item| matches!(item, WatchItem::Canceled { .. })) {
+            return Resumed::Canceled;
         }
+
+        let stored = writes_up_to(&member.view(), seen.revision).expect("the store is readable");
+        if stored != seen.writes {
+            let text =
+                format!("{n} has {stored:?} at {}, the client {:?}", seen.revision, seen.writes);
+            self.violated(NO_LOST_WRITES, text);
+        }
+        Resumed::Continues
     }
 
     pub(super) fn check_raises_in(&mut self, message: &Message) {
         let mut raises = message.entries.iter().filter_map(|entry| apply::raise_in(entry.data()));
-        if let Some(raise) = raises.find(|raise| !raise.members.contains(&message.to())) {
+        // Each simulated member shows that it can apply a raise, so the missing ones may receive it.
+        let is_listed = |raise: &RevisionRaise| {
+            raise.members.contains(&message.to()) || raise.missing.contains(&message.to())
+        };
+        if let Some(raise) = raises.find(|raise| !is_listed(raise)) {
             self.violated(ONLY_LISTED, format!("{:x} receives {raise:x?}", message.to()));
         }
     }

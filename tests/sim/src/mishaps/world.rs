@@ -2,6 +2,7 @@
 
 use super::coverage::{Coverage, Point};
 use super::host::{Host, Process, Ticks, Writes};
+use super::recoveries::Recoveries;
 use super::watchers::Watchers;
 use crate::oracle::Violation;
 use crate::rng::Rng;
@@ -32,7 +33,8 @@ pub(super) struct World {
     pub hosts: Vec<Host>,
     /// The number of members.
     pub size: usize,
-    pub backups: Vec<Vec<u8>>,
+    /// The revision and the file of each backup.
+    pub backups: Vec<(i64, Vec<u8>)>,
     pub acknowledged: Writes,
     /// The hosts that have applied each write.
     pub applied_by: BTreeMap<u64, BTreeSet<usize>>,
@@ -56,6 +58,7 @@ pub(super) struct World {
     /// The requests that have succeeded, with their hosts.
     results: Arc<Mutex<Vec<(usize, Request)>>>,
     pub watchers: Watchers,
+    pub recoveries: Recoveries,
     pub coverage: Coverage,
     violation: Option<Violation>,
     trace: Trace,
@@ -83,7 +86,11 @@ impl Simulated for World {
         let mut rng = Rng::new(seed);
         let size = rng.pick(&[2, 3, 3, 3, 3, 5]);
         let has_grown = rng.per_mille(300);
-        Self { watchers: Watchers::new(seed), ..Self::of_size(size, has_grown, rng, traced) }
+        Self {
+            watchers: Watchers::new(seed),
+            recoveries: Recoveries::new(seed, size),
+            ..Self::of_size(size, has_grown, rng, traced)
+        }
     }
 
     fn run(&mut self) {
@@ -180,6 +187,7 @@ impl World {
             has_damage: false,
             results: Arc::default(),
             watchers: Watchers::new(0),
+            recoveries: Recoveries::default(),
             coverage: Coverage::default(),
             violation: None,
             trace: Trace::new(traced),
@@ -278,6 +286,8 @@ impl World {
 
     /// Does the work of the server's background tasks.
     fn run_tasks(&mut self, n: usize) {
+        self.raise_if_due(n);
+
         let (now, waiter) = (self.now, self.waiter(n, Request::Publish));
         let Some(process) = self.process(n) else { return };
         if !(now - process.started).is_multiple_of(4) {
@@ -335,6 +345,7 @@ impl World {
         let results = std::mem::take(&mut *self.results.lock().expect("the lock is not poisoned"));
         for (host, request) in results {
             match request {
+                Request::Publish if self.holds_clients(host) => {}
                 Request::Publish => {
                     self.process(host).into_iter().for_each(|process| process.is_published = true)
                 }

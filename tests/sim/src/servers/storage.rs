@@ -166,7 +166,7 @@ impl World {
             .and_then(|file| file.write_at(&backup, 0))
             .expect("the disk works");
         host.config.data_dir = "/restored".into();
-        host.disk(&self.plan).restore(&host.config, path).expect("the backup is intact");
+        host.disk(&self.plan).restore(&host.config, path, 0).expect("the backup is intact");
         let started = host.boot(&self.plan, &self.clock, None);
         if !matches!(started, Err(Fatal::Refused { field: "wal-dir", .. })) {
             self.violated("an old log beside restored data is refused", format!("{started:?}"));

@@ -42,6 +42,7 @@ fn restore_database(
         initial_advertise_peer_urls: "http://localhost:2380",
         skip_hash_check: true,
         bump_revision: 0,
+        keeps_revision: false,
     };
     options(&mut options_of_restore);
     restore(&options_of_restore, &mut |_| ()).map_err(|error| go::error_text(&error))

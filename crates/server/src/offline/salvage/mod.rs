@@ -41,6 +41,8 @@ pub struct Salvage<'a> {
     pub into: &'a Path,
     /// The number to add to the highest revision that the files show.
     pub bump_revision: u64,
+    /// Whether a usable floor from the clock replaces `bump_revision`.
+    pub uses_floor: bool,
     /// Whether to continue without authentication if its state or the user root is lost.
     pub allow_no_auth: bool,
 }

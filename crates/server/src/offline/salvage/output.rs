@@ -45,12 +45,12 @@ impl Output<'_> {
         let (member, cluster_id) = self.identity(machine.cluster());
         let (index, term) = (self.state.index.max(1), self.state.term.max(self.log.term) + 1);
         // Each entry in a gap can have used a revision.
-        let bump = self.options.bump_revision.saturating_add(if self.state.gaps.is_empty() {
-            0
-        } else {
-            index
-        });
-        let revision = machine.mvcc().revision().saturating_add_unsigned(bump.max(1));
+        let in_gaps = if self.state.gaps.is_empty() { 0 } else { index };
+        let highest = machine.mvcc().revision().saturating_add_unsigned(in_gaps);
+        let floor = apply::Floor::At(crate::times::unix_millis()).above(highest);
+        let revision = floor
+            .filter(|_| self.options.uses_floor)
+            .unwrap_or(highest.saturating_add_unsigned(self.options.bump_revision.max(1)));
         if revision > REVISION_MAX {
             let reason = "--bump-revision is too large: no revisions would be left".to_owned();
             return Err(Fatal::Setting { field: "bump-revision", reason });

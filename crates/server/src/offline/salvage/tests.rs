@@ -30,7 +30,14 @@ fn start(fs: &MemFs, dir: &str, max_wals: usize) -> SingleMember {
 
 fn run(fs: &MemFs, from: &str, into: &str, allow_no_auth: bool) -> Result<Salvaged, Fatal> {
     let (data_dir, into) = (Path::new(from), Path::new(into));
-    let options = Salvage { data_dir, wal_dir: None, into, bump_revision: 1000, allow_no_auth };
+    let options = Salvage {
+        data_dir,
+        wal_dir: None,
+        into,
+        bump_revision: 1000,
+        uses_floor: false,
+        allow_no_auth,
+    };
     salvage_on(Arc::new(fs.clone()), LOG, &options, &mut |_| ())
 }
 

@@ -9,6 +9,7 @@ use raftpb::Message;
 const PRESENT: u64 = 1;
 const FLAG: u64 = 2;
 const SERVES: u64 = 4;
+const APPLIES_RAISES: u64 = 8;
 
 fn bits(message: &Message) -> Option<u64> {
     message.reject_hint.filter(|bits| bits & PRESENT != 0)
@@ -87,6 +88,7 @@ impl Standing {
     /// `received` is the last index of the sender's log, whether it is durable or not.
     pub(super) fn add_to(self, message: &mut Message, received: u64) {
         set_bits(message, self.is_fit, [self.reached, self.priority, self.quorum_millis]);
+        message.reject_hint = Some(message.reject_hint() | APPLIES_RAISES);
         message.index = Some(received);
     }
 
@@ -95,6 +97,11 @@ impl Standing {
         let [reached, priority, quorum_millis] = numbers(bits);
         Some((Self { is_fit: bits & FLAG != 0, reached, priority, quorum_millis }, message.index()))
     }
+}
+
+/// Returns true if the sender of a response to a heartbeat can apply a raise of the revision.
+pub(super) fn applies_raises(response: &Message) -> bool {
+    bits(response).is_some_and(|bits| bits & APPLIES_RAISES != 0)
 }
 
 /// The times between automatic transfers, in seconds. In heartbeats, and in the message that completes a transfer.

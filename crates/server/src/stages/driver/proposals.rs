@@ -14,6 +14,7 @@ use super::removal_sync::decode_change;
 use super::{Driver, WaitingRequest};
 use crate::error::Error;
 use crate::queues::driver::Outbox;
+use api::etcdserverpb::RevisionRaise;
 use bytes::Bytes;
 use raft::StateType;
 use raftpb::Message;
@@ -44,7 +45,7 @@ impl Driver {
     /// term.
     pub(super) fn propose_as_leader(&mut self, id: u64, data: Bytes, out: &mut Outbox) {
         let leads = self.raw.basic_status().soft_state.state == StateType::Leader;
-        if leads && apply::raise_in(&data).is_some_and(|raise| !self.has_only(&raise.members)) {
+        if leads && apply::raise_in(&data).is_some_and(|raise| !self.has_only_members_of(&raise)) {
             let text = "the revision was not raised, because the members are changing: try again";
             out.replies.push((id, Err(Error::Other(text.to_owned()))));
         } else if !leads || self.raw.propose(data).is_err() {
@@ -55,11 +56,12 @@ impl Driver {
         }
     }
 
-    /// Returns true if the next entry of this leader needs no other members than these. A raise reaches no others, and
+    /// Returns true if the next entry of this leader needs no other members than a raise names. It reaches no others, and
     /// could otherwise never commit.
-    fn has_only(&self, members: &[u64]) -> bool {
+    fn has_only_members_of(&self, raise: &RevisionRaise) -> bool {
+        let is_named = |id| raise.members.contains(&id) || raise.missing.contains(&id);
         let mut has_others = self.raw.may_have_unapplied_change();
-        self.raw.with_progress(|id, _| has_others |= !members.contains(&id));
+        self.raw.with_progress(|id, _| has_others |= !is_named(id));
         !has_others
     }
 

@@ -119,6 +119,10 @@ impl Driver {
             MessageType::MsgVote if message.term() > checks_terms.1 && hint.is_some() => {
                 *checks_terms = sender
             }
+            MessageType::MsgHeartbeatResp => {
+                let applies_raises = super::hints::applies_raises(message);
+                self.raw.storage_mut().applies_raises.insert(message.from(), applies_raises);
+            }
             _ => {}
         }
     }

@@ -379,6 +379,12 @@
     [ -s backup.pub ] || quorate backup keygen backup.key >backup.pub
     restart 0 --backup-public-key-file=$DIR/backup.pub
 
+- check: revision
+  elsewhere: process/tests/process/floor.rs a_member_of_etcd_prevents_the_raise_unless_it_comes_later
+
+- check: revision
+  elsewhere: process/tests/process/floor.rs a_wrong_clock_adds_a_billion_and_the_doctor_names_it
+
 - check: earlier-backup
   elsewhere: process/tests/process/production/worst_day.rs an_empty_cluster_does_not_hide_its_backup
 
