@@ -42,10 +42,15 @@ fn check_second_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
     if default_log == dirs.wal {
         return Ok(());
     }
+
+    // The raise of the revision adds a snapshot. If the default log lacks the newest one, the member has left that log.
     let Ok(newest) = dirs.snapshotter().load() else { return Ok(()) };
-    let start =
-        Snapshot { index: Some(newest.index()), term: Some(newest.term()), conf_state: None };
-    let Ok(own) = wal::internal::read_all(&*dirs.fs, &default_log, &start) else { return Ok(()) };
+    let is_newest = |record: &Snapshot| record.index() == newest.index();
+    let records = wal::valid_snapshot_entries(&*dirs.fs, &default_log).unwrap_or_default();
+    let restore = records.iter().find(|record| wal::internal::is_from_restore(record));
+    let Some(start) = restore.filter(|_| records.iter().any(is_newest)) else { return Ok(()) };
+
+    let Ok(own) = wal::internal::read_all(&*dirs.fs, &default_log, start) else { return Ok(()) };
     let committed =
         Vec::from_iter(own.entries.iter().filter(|entry| entry.index() <= own.hard_state.commit()));
     let lacks_start = || {
@@ -53,14 +58,11 @@ fn check_second_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
             .is_ok_and(|records| records.iter().all(|record| record.index() != start.index()))
     };
     let differs = || {
-        wal::internal::read_all(&*dirs.fs, &dirs.wal, &start).is_ok_and(|other| {
+        wal::internal::read_all(&*dirs.fs, &dirs.wal, start).is_ok_and(|other| {
             committed.iter().zip(&other.entries).any(|(own, other)| own.data() != other.data())
         })
     };
-    if !wal::internal::is_from_restore(&start)
-        || committed.is_empty()
-        || !(lacks_start() || differs())
-    {
+    if committed.is_empty() || !(lacks_start() || differs()) {
         return Ok(());
     }
     let (own, other) = (default_log.display(), dirs.wal.display());
