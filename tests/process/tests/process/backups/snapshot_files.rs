@@ -63,7 +63,8 @@ async fn the_restored_cluster_continues_the_backup() {
         let mut args = vec!["snapshot", "restore", file];
         args.extend(identity.iter().map(String::as_str));
         let [_, messages] = backup.outputs(tool, &args[usize::from(tool == "quorate")..]).unwrap();
-        assert!(!messages.contains("--bump-revision"), "{messages}");
+        // The second file is only 1 above its backup, which is too little for etcd.
+        assert_eq!(messages.contains("--bump-revision"), file == "second.db", "{messages}");
         block_in_place(|| restored.restart());
         assert_eq!(restored_value(&restored).await, expected);
         save(slice::from_ref(&restored), "restored").await;
