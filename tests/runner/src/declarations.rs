@@ -174,12 +174,10 @@ impl Declaration {
         is_listed(&self.debug, test)
     }
 
-    /// Returns the load of a test. `measured` takes precedence over everything but the lists `alone` and `busy`.
-    pub fn load(&self, test: &str, measured: Option<Load>) -> Load {
-        let default = measured.unwrap_or(if self.is_cluster { Load::Waiting } else { Load::Busy });
-        let waiting = measured.unwrap_or(Load::Waiting);
+    pub fn load(&self, test: &str) -> Load {
+        let default = if self.is_cluster { Load::Waiting } else { Load::Busy };
         let lists =
-            [(&self.alone, Load::Alone), (&self.waiting, waiting), (&self.busy, Load::Busy)];
+            [(&self.alone, Load::Alone), (&self.waiting, Load::Waiting), (&self.busy, Load::Busy)];
         lists
             .iter()
             .find(|(patterns, _)| is_listed(patterns, test))

@@ -9,7 +9,7 @@ use crate::programs::Program;
 use crate::report::{Finished, Outcome};
 use crate::selection::{Tier, matches};
 use crate::time_limit;
-use crate::times::{Time, Times};
+use crate::times::Times;
 use anyhow::{Result, ensure};
 use std::cmp::Reverse;
 use std::io::{Read as _, Seek as _};
@@ -63,7 +63,7 @@ impl<'a> Queue<'a> {
         let mut tests = Vec::new();
         for program in programs {
             for name in program.list(filters)? {
-                tests.push(Test { program, load: declaration(program).load(&name, None), name });
+                tests.push(Test { program, load: declaration(program).load(&name), name });
             }
         }
         let shows_output = filters
@@ -105,8 +105,10 @@ impl<'a> Queue<'a> {
         // At its full size, a test can need a larger share than at the recorded small one.
         if tier != Tier::Full {
             for test in &mut self.tests {
-                let measured = times.get(&test.label()).map(Time::load);
-                test.load = declarations[&test.program.package_name].load(&test.name, measured);
+                let is_cluster = declarations[&test.program.package_name].is_cluster;
+                if let Some(time) = times.get(&test.label()) {
+                    test.load = time.correct(test.load, is_cluster);
+                }
             }
         }
 
@@ -289,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn recorded_times_determine_the_order_and_the_undeclared_shares() {
+    fn recorded_times_determine_the_order_and_the_shares() {
         let times = "90.00 s 0.00 s  alone    -p servers a
                      50.00 s 0.10 s  busy     -p plain p
                      40.00 s 1.00 s  busy     -p servers b1
@@ -297,8 +299,8 @@ mod tests {
                      10.00 s 4.00 s  10%      -p servers c
                       5.00 s 9.00 s  waiting  -p mixed m
                       5.00 s 5.00 s  alone    --doc";
-        assert_eq!(order(Tier::Short, times), "p Measured(10), c Measured(50), a Alone");
-        assert_eq!(order(Tier::Rest, times), "b1 Busy, m Measured(100), s Busy");
+        assert_eq!(order(Tier::Short, times), "p Measured(10), c Measured(44), a Alone");
+        assert_eq!(order(Tier::Rest, times), "b1 Measured(50), m Measured(100), s Busy");
         assert_eq!(
             order(Tier::Full, times),
             "p Busy, b1 Busy, f Waiting, c Waiting, m Waiting, s Busy, a Alone"

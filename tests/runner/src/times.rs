@@ -10,10 +10,13 @@ use std::fs;
 use std::time::Duration;
 
 /// The share of a test in percent of its average use. It is above 100, because servers work in bursts.
-const SHARE_OF_USE: u128 = 125;
+const SHARE_OF_USE: u128 = 110;
 
 /// The smallest share in percent of a processor. It limits the number of clusters that start at the same time.
 const SHARE_MIN: usize = 10;
+
+/// The smallest share of a busy cluster test. Its load has peaks, and its time lacks detached processes, such as a browser's.
+const BUSY_CLUSTER_SHARE_MIN: usize = 50;
 
 /// The recorded times, by the labels of their tests.
 #[derive(Debug, Default)]
@@ -56,9 +59,14 @@ impl Times {
 }
 
 impl Time {
-    /// Returns the share that the test reserves, which is at most one processor.
-    pub fn load(self) -> Load {
+    /// Returns the share of a test whose manifest gives it the load `declared`.
+    pub fn correct(self, declared: Load, is_cluster: bool) -> Load {
+        let min = match declared {
+            Load::Alone => return declared,
+            Load::Busy if is_cluster => BUSY_CLUSTER_SHARE_MIN,
+            _ => SHARE_MIN,
+        };
         let percent = SHARE_OF_USE * self.processor.as_millis() / self.elapsed.as_millis().max(1);
-        Load::Measured(usize::try_from(percent).unwrap_or(100).clamp(SHARE_MIN, 100))
+        Load::Measured(usize::try_from(percent).unwrap_or(100).clamp(min, 100))
     }
 }
