@@ -83,7 +83,8 @@ fn a_restore_does_not_end_the_encryption() {
 fn the_backup_survives_an_unmounted_folder_and_a_new_key() {
     let mut hosts = Hosts::first_day(&[1]);
     hosts.site.run(&format!("{REHEARSE}; mv mount disk; mkdir -p mount; quoratectl put during 1"));
-    hosts.site.wait_for("find mount -type f", "backup/");
+    hosts.site.wait_for(DOCTOR, "The backup is missing from its folder");
+    hosts.site.run("test ! -e mount/backup");
     hosts.site.wait_for("rm -rf mount; mv -T disk mount; echo mounted", "mounted");
     assert!(hosts.site.run(&format!("quoratectl put after 1; {REHEARSE}")).contains("with 2 keys"));
     hosts.site.run("rm backup.key; quorate backup keygen backup.key >$NET.1/backup.pub");
