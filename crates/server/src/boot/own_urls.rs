@@ -16,13 +16,16 @@ use prost::Message as _;
 use raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 use wal::{Contents, Wal};
 
-/// Returns true for the files that a restore or a salvage has written for the only member `id`. An only member votes and
-/// appends an entry at each start, also under etcd.
+/// Returns true for the files that a restore or a salvage has written for the only member `id`. An only member votes in a new
+/// term and appends an entry at each start, also under etcd.
 pub(super) fn is_unused_restore(machine: &StateMachine, contents: &Contents, id: u64) -> bool {
-    only_member(machine.cluster()) == Some(id)
-        && contents.entries.is_empty()
-        && contents.hard_state.term() > 0
-        && contents.hard_state.vote() == raft::NONE
+    let is_before_election = match contents.hard_state.term() {
+        0 => false,
+        // etcdutl records a vote in the term of the restore.
+        1 => true,
+        _ => contents.hard_state.vote() == raft::NONE,
+    };
+    is_before_election && contents.entries.is_empty() && only_member(machine.cluster()) == Some(id)
 }
 
 /// Appends the change to `wal` and `contents`, if it is needed. All their entries must be committed, and must leave `id`

@@ -3,6 +3,7 @@
 
 use crate::content::{past, put};
 use api::etcdserverpb as pb;
+use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::watch_request::RequestUnion;
 use futures_util::StreamExt as _;
@@ -52,6 +53,33 @@ async fn backups_are_restored_by_both_tools() {
         // After a restart, the member continues with its own store.
         member.perform(Event::Kill).await;
         member.verify().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_etcdutl_has_restored_takes_its_new_url_unless_etcd_has_run() {
+    let Some(etcd) = Program::etcd("3.7.5") else { return };
+    let old = Server::start(&subject(), Options::without_sync());
+    put(&old, "k", "v", 0).await;
+    let backup = save(&old, Request::new(pb::SnapshotRequest {})).await;
+
+    for has_etcd_run in [false, true] {
+        let mut member = Server::prepare(&etcd, Options::without_sync());
+        let restored_url = member.peer_url();
+        let members = format!("{}={restored_url}", member.name());
+        restore(restore_command(&etcd), &backup, &member, &members, &[]);
+        if has_etcd_run {
+            member.restart();
+            member.stop();
+        }
+
+        member.set_program(&subject());
+        member.set_peer_address(process::free_address());
+        member.restart();
+        let list = pb::MemberListRequest { linearizable: true };
+        let listed = ClusterClient::new(member.channel()).member_list(list).await.unwrap();
+        let expected = if has_etcd_run { restored_url } else { member.peer_url() };
+        assert_eq!(listed.into_inner().members[0].peer_urls, [expected]);
     }
 }
 
