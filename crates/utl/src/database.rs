@@ -275,16 +275,16 @@ pub(crate) fn open_file(
     reader.map_err(|error| database_error(path, &error))
 }
 
-/// Checks a snapshot file against the SHA-256 hash at its end. A file without one, such as a copy of a database, passes.
-fn check_hash(path: &Path) -> Result<(), FileError> {
+/// Checks a snapshot file against the SHA-256 hash at its end. Returns false if it has none, like a copy of a database.
+pub(crate) fn check_hash(path: &Path) -> Result<bool, FileError> {
     match bytes_after_database(path).map_err(|error| read_error(&error))? {
-        0 => return Ok(()),
+        0 => return Ok(false),
         HASH_BYTES => {}
         _ => return Err(damage(&format!("{} does not end with a whole hash", path.display()))),
     }
     let mismatch = hash_error(path, &mut |_| ()).map_err(|error| read_error(&error))?;
     // The caller adds its own remedy.
-    mismatch.map_or(Ok(()), |text| Err(damage(text.trim_end_matches("; use another copy"))))
+    mismatch.map_or(Ok(true), |text| Err(damage(text.trim_end_matches("; use another copy"))))
 }
 
 fn is_empty(path: &Path) -> bool {
@@ -300,7 +300,7 @@ pub(crate) fn with_remedy(path: &Path, error: FileError) -> Exit {
 }
 
 impl Database {
-    /// Opens a file, or the database of a data directory. Fails for a snapshot whose hash is wrong.
+    /// Opens a file, or the database of a data directory.
     pub(crate) fn open(call: &Call, path: &Path) -> Result<Database, Exit> {
         Self::open_without_remedy(call, path).map_err(|error| with_remedy(path, error))
     }
@@ -324,10 +324,6 @@ impl Database {
         }
         let path = if is_dir { etcd_database_path(path) } else { path.to_owned() };
         let content = Content::File(open_file(call, &path, Access::Read)?);
-        // etcd changes the database in its directory, so a hash that was copied with it is outdated.
-        if !is_dir {
-            check_hash(&path)?;
-        }
         Ok(Database { path, content })
     }
 

@@ -3,7 +3,7 @@
 //!
 //! Source: etcd `etcdutl/snapshot/v3_snapshot.go`.
 
-use crate::database::{Database, FileError, check_exists, with_remedy};
+use crate::database::{Database, FileError, check_exists, check_hash, with_remedy};
 use backend::{KeyValue, RevisionKey};
 use bolt::Source as _;
 use cli::output::{Json, Printable, Rows, TextOutput};
@@ -51,7 +51,13 @@ fn read_argument(call: &mut Call) -> Result<Status, Exit> {
     check_exists(&file)?;
     // Stores the format of `--write-out` in `call`. An unknown format is rejected before the long read.
     call.read_format()?;
-    read(&mut Database::open(call, &file)?).map_err(|error| with_remedy(&file, error))
+
+    let mut database = Database::open(call, &file)?;
+    // Unlike in etcdutl, the hash is checked, because backup jobs rely on this command.
+    if file.is_file() {
+        check_hash(&file).map_err(|error| with_remedy(&file, error))?;
+    }
+    read(&mut database).map_err(|error| with_remedy(&file, error))
 }
 
 /// Reads a database completely. An error describes only the problem. The caller can use `with_remedy` to add the

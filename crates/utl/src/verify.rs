@@ -1,14 +1,14 @@
 //! `verify`: reads a database and its log completely, and reports damage.
 
 use crate::database::{
-    Database, FileError, check_exists, damage, read_error, remedy, wal_damage, wal_read_error,
+    Database, FileError, check_exists, check_hash, damage, remedy, wal_damage, wal_read_error,
 };
 use crate::status;
 use cli::{Call, Exit, path, size};
 use raftpb::Entry;
 use raftpb::wal::Snapshot;
 use server::Layout;
-use server::offline::{has_hash, not_a_database};
+use server::offline::not_a_database;
 use std::path::{Path, PathBuf};
 use vfs::OsFs;
 
@@ -35,7 +35,7 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
     // `report` prints the remedy, so the errors do not contain it.
     let mut lacks_hash = false;
     let read = Database::open_without_remedy(call, &path).and_then(|mut database| {
-        lacks_hash = path.is_file() && !has_hash(&path).map_err(|error| read_error(&error))?;
+        lacks_hash = path.is_file() && !check_hash(&path)?;
         status::read(&mut database)
     });
     let summary = read.map(|status| {

@@ -92,23 +92,25 @@ fn a_snapshot_that_ends_within_its_hash_is_damaged() {
 }
 
 #[test]
-fn each_reader_rejects_a_snapshot_with_a_wrong_hash() {
+fn the_checks_reject_a_snapshot_with_a_wrong_hash() {
     let folder = tempfile::tempdir().unwrap();
-    let commands = ["snapshot status", "hashkv", "verify", "dump-db hash", "dump-db list-bucket"];
+    let checks = ["snapshot status", "verify"];
+    let succeeds = |command: &str| {
+        let mut program = Command::new(env!("CARGO_BIN_EXE_quorateutl"));
+        program.current_dir(folder.path()).args(command.split(' ')).arg("file");
+        program.output().unwrap().status.success()
+    };
     for (hash_bytes, cause) in [(32, "expected sha256"), (31, "does not end with a whole hash")] {
         fs::write(folder.path().join("file"), [image(), vec![7; hash_bytes]].concat()).unwrap();
-        for command in commands {
+        for command in checks {
             let error = error_of(folder.path(), command, "file");
             assert!(error.contains(cause) && error.contains("another copy"), "{command}: {error}");
         }
+        assert!(succeeds("hashkv") && succeeds("dump-db hash"), "they examine damaged files");
     }
 
     fs::write(folder.path().join("file"), image()).unwrap();
-    for command in commands {
-        let mut program = Command::new(env!("CARGO_BIN_EXE_quorateutl"));
-        program.current_dir(folder.path()).args(command.split(' ')).arg("file");
-        assert!(program.output().unwrap().status.success(), "{command} needs no hash");
-    }
+    assert!(checks.into_iter().all(succeeds), "a file needs no hash");
 }
 
 #[test]
