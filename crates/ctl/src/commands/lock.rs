@@ -303,7 +303,10 @@ mod tests {
     /// Stops the server for longer than the lease's time to live.
     async fn outage(server: &FakeServer) {
         server.stop();
-        pass(Duration::from_secs(90)).await;
+        // The client pauses after each failed attempt, so it would not notice a single jump.
+        for _ in 0..9 {
+            pass(Duration::from_secs(10)).await;
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 /// Each name combines the difficulties that need the same kind of quotes, because the test takes a while for each.
 const NAMES: [&str; 2] = [
     // The syntax of the shell, Thai, Hindi, French with a combining accent, and Japanese.
-    "a b'\"$(echo c)\\!* \u{e0a}\u{e37}\u{e48}\u{e2d} \u{928}\u{93e}\u{92e} e\u{301} \u{540d}",
+    "a b'\"$c (d)\\!* \u{e0a}\u{e37}\u{e48}\u{e2d} \u{928}\u{93e}\u{92e} e\u{301} \u{540d}",
     // A tab, and Persian with an invisible character that belongs to its spelling.
     "a\t'\\$b \u{645}\u{6cc}\u{200c}\u{631}\u{648}\u{645}",
 ];
@@ -91,12 +91,11 @@ fn remedies_for_keys(shell: &Shell) {
     assert!(!shell.succeed("quoratectl limit list").contains("keys=1 "));
 
     let check = r#"quoratectl check perf --prefix "$NAME""#;
-    assert_eq!(
-        shell.succeed(&shell.remedy(check, "etcdctl del", " first").replace('`', "")),
-        "1\n"
-    );
+    assert_eq!(shell.succeed(&shell.remedy(check, "etcdctl del", "' first")), "1\n");
 
+    // A permission for the single key keeps the last grant from replacing the one before it.
     let grant = r#"quoratectl role add "$NAME"
+        quoratectl role grant-permission "$NAME" read "$NAME"$'\xff'
         for kind in readwrite read; do quoratectl role grant-permission --prefix "$NAME" $kind "$NAME"$'\xff'; done"#;
     shell.succeed(&shell.remedy(grant, "  quoratectl", "\n\n"));
 }
@@ -108,6 +107,7 @@ fn remedies_for_a_move(shell: &Shell, destination: &Server, number: usize) {
         r#"quoratectl move "/$NAME/" --dest-endpoints {address} --dest-user root:secret --finish"#
     );
     shell.succeed(&format!(r#"quoratectl tenant add t{number} --prefix "/$NAME/""#));
+    shell.succeed(r#"quoratectl put "/$NAME/a" 1"#);
 
     let add = shell.remedy(&finish, "quoratectl tenant add", "\n");
     shell.assert_word(&add, &format!("/{}/", shell.name));
