@@ -114,6 +114,8 @@ pub(crate) struct State {
     /// The gaps of the store.
     pub gaps: Gaps,
     pub lost_writes: Option<LostWrites>,
+    /// See [`Feed::report_lost_writes`].
+    lost_without_raise: Option<String>,
     /// The time until which another cluster counts as running, and its description.
     pub rival: Option<(Duration, String)>,
     /// See [`Report::root`].
@@ -268,6 +270,11 @@ impl Feed {
         self.lock().member_urls = hashes;
     }
 
+    /// Adds lost writes to the status that the writer cannot find, because no raise has left a gap for them.
+    pub fn report_lost_writes(&self, text: String) {
+        self.lock().lost_without_raise = Some(text);
+    }
+
     /// Returns this member's reply to a peer's poll.
     pub fn report(&self) -> Report {
         let location = checksum(self.settings.location.trim_end_matches('/').as_bytes()).to_vec();
@@ -300,7 +307,11 @@ impl Feed {
             failures: state.failures,
             rival: state.rival.clone().filter(|(until, _)| now < *until).map(|(_, text)| text),
             conflict: state.conflict.as_ref().map(|conflict| conflict.text.clone()),
-            lost_writes: state.lost_writes.as_ref().map(|lost| lost.text.clone()),
+            lost_writes: state
+                .lost_writes
+                .as_ref()
+                .map(|lost| lost.text.clone())
+                .or_else(|| state.lost_without_raise.clone()),
             missing_folder: state.missing_folder.clone(),
             last_error: recent.map(|(_, text)| text.clone()).unwrap_or_default(),
         }

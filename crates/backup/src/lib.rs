@@ -38,7 +38,7 @@ pub use clock_check::Now;
 pub use feed::{Feed, POLL_PERIOD, Status};
 pub use keys::{PrivateKey, PublicKey, fingerprint, generate_keys};
 pub use name::Position;
-pub use own_timelines::own_revision_above;
+pub use own_timelines::{LaterWrites, own_writes_after};
 pub use peers::Report;
 pub use plan::Goal;
 pub use replay::{Replayed, replay};

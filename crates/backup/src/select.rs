@@ -138,16 +138,31 @@ fn of_cluster(
     all: Vec<Timeline>,
     RunningCluster { id: cluster_id, revision }: RunningCluster,
 ) -> Result<Vec<Timeline>> {
-    let mut timelines = Vec::new();
-    let mut ids = Vec::new();
+    let mut candidates = Vec::new();
     for timeline in all {
         let last = block::last_block_if_intact(request.target, timeline.last_object)?;
         let header = last.map(|block| block.header).unwrap_or_default();
         if !forced::is_raised_above(&timeline, &header, revision) {
-            ids.push(header.cluster_id);
-            timelines.push(timeline);
+            candidates.push((timeline, header));
         }
     }
+
+    // The latest raise is the running cluster's. A timeline that was raised into one of its gaps is no part of its past.
+    let own_headers = candidates.iter().map(|(_, header)| header);
+    let own_raises = own_headers
+        .filter(|header| header.cluster_id == cluster_id)
+        .map(|header| header.raises.clone())
+        .max_by_key(|raises| raises.last().map(|raise| raise.to))
+        .unwrap_or_default();
+    candidates.retain(|(timeline, header)| {
+        !own_raises.iter().any(|raise| {
+            timeline.end.revision < raise.to
+                && raise.to <= revision
+                && forced::is_raised_above(timeline, header, raise.from)
+        })
+    });
+    let (timelines, ids): (Vec<Timeline>, Vec<u64>) =
+        candidates.into_iter().map(|(timeline, header)| (timeline, header.cluster_id)).unzip();
 
     let own = timelines.iter().zip(&ids).filter(|(_, id)| **id == cluster_id);
     let first = own.map(|(timeline, _)| (timeline.began(), timeline.root().revision)).min();

@@ -2,7 +2,7 @@
 
 use super::Context;
 use crate::feed::LostWrites;
-use crate::own_timelines::own_header;
+use crate::own_timelines::{describe_loss, own_header};
 use crate::{Result, Timeline};
 
 /// `timelines` has the newest last. `continued` is the one that this cluster continues.
@@ -22,13 +22,7 @@ pub(super) fn find(
         let is_same_cluster =
             own_header(&*context.target, other, context.header.cluster_id, &history)?.is_some();
         if is_same_cluster && !other.bases.is_empty() {
-            let (last, folder) = (gap.last, other.folder());
-            let location = go::shell_word(&context.feed.settings.location);
-            let text = format!(
-                "the cluster has continued after revision {last}, but the folder {folder} of the backup has changes up to \
-                 revision {end}. `quoratectl undo '' --prefix --from {location} --timeline {id:016x} --revision {end} \
-                 --dry-run --diff` shows how that state differs"
-            );
+            let text = describe_loss(&context.feed, other, gap.last);
             return Ok(Some(LostWrites { timeline: id, text }));
         }
     }

@@ -106,19 +106,19 @@ fn describe_cluster(shared: &Shared, feed: &Feed) {
     feed.set_member_urls(cluster.members().map(urls));
 }
 
-/// Returns the highest revision above `revision` that this cluster has written to its backup. Fails for a folder whose
+/// Returns the latest writes after `revision` that this cluster has made to its backup. Fails for a folder whose
 /// disk is missing. Blocks.
-pub(crate) fn own_revision_above(
+pub(crate) fn own_writes_after(
     shared: &Shared,
     target: &dyn Target,
     revision: i64,
-) -> backup::Result<Option<i64>> {
+) -> backup::Result<Option<backup::LaterWrites>> {
     let Some(feed) = &shared.backup else { return Ok(None) };
     if let Some(reason) = folder_record(&shared.dirs).missing_backup(target)? {
         return Err(backup::Error::Other(reason));
     }
     describe_cluster(shared, feed);
-    backup::own_revision_above(target, feed, shared.cluster_id, revision)
+    backup::own_writes_after(target, feed, shared.cluster_id, revision)
 }
 
 fn folder_record(dirs: &Dirs) -> FolderRecord {

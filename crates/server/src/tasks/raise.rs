@@ -16,7 +16,7 @@ use crate::shared::due_raise::Loss;
 use crate::spawner::Spawner;
 use api::etcdserverpb::RevisionRaise;
 use apply::HistoryEnd;
-use backup::Target;
+use backup::{LaterWrites, Target};
 use mvcc::Read as _;
 use peer::internal::PeerRequest;
 use std::pin::pin;
@@ -29,7 +29,7 @@ const LISTING_WAIT: Duration = Duration::from_secs(2);
 
 /// The first and the longest pause after a failed listing. Each pause is twice the previous one.
 const LISTING_PAUSE_MIN: Duration = Duration::from_millis(250);
-const LISTING_PAUSE_MAX: Duration = Duration::from_secs(300);
+const LISTING_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 const REPLY_BYTES_MAX: usize = 1024;
 
@@ -185,9 +185,9 @@ async fn compare_with_backup(server: &Server, target: Arc<dyn Target>) {
     catch_up(shared).await;
     let kept = shared.views.revision();
 
-    let mut listing = pin!(revision_in_backup(shared, target, kept));
-    let highest = match timeout(LISTING_WAIT, &mut listing).await {
-        Ok(highest) => highest,
+    let mut listing = pin!(writes_in_backup(shared, target, kept));
+    let later = match timeout(LISTING_WAIT, &mut listing).await {
+        Ok(later) => later,
         Err(_) => {
             shared.due_raise.release_clients();
             listing.await
@@ -195,35 +195,40 @@ async fn compare_with_backup(server: &Server, target: Arc<dyn Target>) {
     };
 
     // After a late listing, the backup can also have the writes of this process.
-    if let Some(highest) = highest.filter(|highest| *highest > shared.views.revision()) {
-        // Manual (recovery): The only member has started on an earlier copy of its data directory. It raises the revision.
-        // Remedy: To get the later writes back, [restore the backup](recovery.md#all-hosts-are-lost).
-        tracing::warn!(
-            revision = kept,
-            backup_revision = highest,
-            "this member is behind its own backup: its data directory is an old copy"
-        );
-        shared.due_raise.set_loss(Loss { kept, highest });
+    let Some(later) = later.filter(|later| later.revision > shared.views.revision()) else {
+        return;
+    };
+    // Manual (recovery): The only member has started on an earlier copy of its data directory. It raises the revision, unless
+    // a client has written.
+    // Remedy: To get the later writes back, [restore the backup](recovery.md#all-hosts-are-lost).
+    tracing::warn!(
+        evidence = later.text,
+        "this member is behind its own backup: its data directory is an old copy"
+    );
+
+    shared.due_raise.set_loss(Loss { kept, highest: later.revision });
+    if let Some(feed) = shared.backup.as_ref().filter(|_| !is_due(shared)) {
+        feed.report_lost_writes(later.text);
     }
 }
 
-/// Returns the highest revision of this cluster in the backup, if it is above `revision`. Repeats a failed listing.
-async fn revision_in_backup(
+/// Returns the latest writes of this cluster in the backup, if they follow `revision`. Repeats a failed listing.
+async fn writes_in_backup(
     shared: &Arc<Shared>,
     target: Arc<dyn Target>,
     revision: i64,
-) -> Option<i64> {
+) -> Option<LaterWrites> {
     let mut pause = LISTING_PAUSE_MIN;
     loop {
         let target = Arc::clone(&target);
         let shared = Arc::clone(shared);
         let listing =
             background::start_with_priority(Priority::Normal, "backup-listing", move || {
-                continuous::own_revision_above(&shared, &*target, revision)
+                continuous::own_writes_after(&shared, &*target, revision)
             });
         // The writer of the backup reports a target that fails.
-        if let Ok(Ok(highest)) = listing.await {
-            return highest;
+        if let Ok(Ok(later)) = listing.await {
+            return later;
         }
 
         sleep(pause).await;

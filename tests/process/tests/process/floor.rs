@@ -238,8 +238,9 @@ async fn an_only_member_on_an_old_copy_is_raised_because_of_its_backup() {
     block_in_place(|| member.restart());
     assert_eq!(put(&kv, "k-lost").await, common + 1, "an ordinary restart raises nothing");
     assert_succeeds(&member, "rehearse", "equals");
-    member.kill();
-    member.delete_data();
+    block_in_place(|| member.stop());
+    let right_directory = member.folder().join("right");
+    std::fs::rename(member.data_dir(), &right_directory).unwrap();
     copy(&old_copy, &member.data_dir());
 
     let earliest = floor();
@@ -248,6 +249,44 @@ async fn an_only_member_on_an_old_copy_is_raised_because_of_its_backup() {
     assert_canceled(&kv, common + 2, raised).await;
     assert_succeeds(&member, "rehearse", "equals");
     assert_succeeds(&member, "doctor", "later writes");
+
+    // The operator corrects the mistake. Clients have seen the revisions of the copy by then.
+    member.kill();
+    member.delete_data();
+    std::fs::rename(&right_directory, member.data_dir()).unwrap();
+    block_in_place(|| member.restart());
+    assert!(revision(&member).await > raised);
+    assert_succeeds(&member, "rehearse", "equals");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_doctor_reports_an_old_copy_that_has_served_before_its_backup_was_mounted() {
+    let mut member = start(Options::without_sync().flag("--backup-to=backup"));
+    let kv = client(from_ref(&member));
+    let [old_copy, backup, unmounted] =
+        ["copy", "backup", "unmounted"].map(|name| member.folder().join(name));
+    assert_succeeds(&member, "rehearse", "equals");
+    block_in_place(|| member.stop());
+    copy(&member.data_dir(), &old_copy);
+
+    block_in_place(|| member.restart());
+    for key in ["k1", "k2", "k3"] {
+        put(&kv, key).await;
+    }
+    assert_succeeds(&member, "rehearse", "equals");
+    member.kill();
+    member.delete_data();
+    copy(&old_copy, &member.data_dir());
+
+    std::fs::rename(&backup, &unmounted).unwrap();
+    block_in_place(|| member.restart());
+    assert_eq!(put(&kv, "k-new").await, 2);
+    std::fs::rename(&unmounted, &backup).unwrap();
+    testkit::eventually("the doctor reports both", async || {
+        let report = ctl(&member, "doctor").1;
+        report.contains(NO_RAISE) && report.contains("later writes")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
