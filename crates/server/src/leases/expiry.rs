@@ -56,8 +56,7 @@ pub(crate) async fn expire_leases(shared: Arc<Shared>, mut terms: mpsc::Receiver
                 next_check = schedule_check(shared, LEASE_EXPIRY_PERIOD.get());
             }
             () = shared.sleep_until(next_check.unwrap_or_default()), if next_check.is_some() => {
-                // A revocation would use a revision of the lost history.
-                if revocations.is_terminated() && !shared.due_raise.holds_clients() {
+                if revocations.is_terminated() {
                     let due = due_leases(shared);
                     pause = expiry_pause(due.len());
                     revocations.set(revoke(shared, due).fuse());
@@ -107,6 +106,11 @@ fn time_to_next_lease(shared: &Shared) -> Duration {
 
 /// Returns the next batch of expired leases.
 fn due_leases(shared: &Shared) -> Vec<i64> {
+    // A revocation before a due raise would use a revision of the lost history.
+    if shared.due_raise.holds_clients() {
+        return Vec::new();
+    }
+
     loop {
         let (mut expiry, now) = shared.expiry_now();
         let due = expiry.due(now, LEASE_REVOKE_BATCH.get());

@@ -256,6 +256,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_member_serves_no_client_before_a_due_raise() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let config = Config { data_dir: dir.path().to_owned(), ..Config::default() };
+        let server = Server::start(config).await.expect("the disk works");
+        assert!(server.ready().await);
+        server.shared.life.ready.send_replace(false);
+        server.shared.due_raise.hold_clients();
+
+        // `has_data` also returns once the member is ready.
+        let publish = tokio::spawn(run(server.clone(), None, None));
+        timeout(Duration::from_millis(300), server.has_data()).await.expect_err("it waits");
+
+        server.shared.due_raise.release_clients();
+        assert!(server.has_data().await);
+        publish.await.expect("the task does not panic");
+        server.stop().await;
+    }
+
+    #[tokio::test]
     async fn a_restarted_member_publishes_its_new_client_urls() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         for port in ["1", "2"] {

@@ -36,6 +36,18 @@ fn expired_leases_are_revoked_in_batches() {
     assert_eq!(pauses, [500, 500, 31]);
 }
 
+#[test]
+fn no_lease_is_revoked_before_a_due_raise() {
+    let mut single = with_leases([10], Config::default());
+    single.member.shared().due_raise.hold_clients();
+    single.advance_clock(Duration::from_secs(100));
+    assert_eq!(single.expire_leases(), [1]);
+
+    single.member.shared().due_raise.release_clients();
+    single.advance_clock(Duration::from_secs(1));
+    assert_eq!(single.expire_leases(), [0; 0]);
+}
+
 /// Lets the checkpoint interval (300 s) pass. Returns the number of checkpoints in each of the next three entries.
 fn record_remaining_times(single: &mut SingleMember) -> [usize; 3] {
     single.advance_clock(Duration::from_secs(301));
