@@ -140,7 +140,8 @@ pub fn revision_warning(call: &Call, revision: i64, is_unchanged: bool) -> Optio
     let has_small_margin = chosen_bump(call).is_none() && restore_margin(revision) == 1;
     (is_unchanged || has_small_margin).then_some(
         "Quorate raises the revision when it starts on this directory, but etcd does not, so its watchers can miss \
-         changes: for etcd, restore with --bump-revision 1000000000 --mark-compacted",
+         changes: for etcd, restore with --mark-compacted, and a --bump-revision that passes all revisions that clients \
+         have seen (docs/backups.md)",
     )
 }
 
