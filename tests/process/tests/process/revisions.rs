@@ -4,16 +4,19 @@ use crate::floor::{floor, raised_revision};
 use crate::moving::{assert_fails, assert_succeeds, ctl, next_keys, put};
 use crate::rejoin::client;
 use client::{Client, Config, Error, EtcdError, Get, Put};
-use quorate_process::{Cluster, Options, Program, Run, Server, free_address, subject, users};
+use quorate_process::{
+    Cluster, Options, Program, Run, Server, TIMEOUT, free_address, subject, users,
+};
 use std::slice::from_ref;
 use testkit::eventually;
 use tokio::task::block_in_place;
+use tokio::time::timeout;
 
 pub(crate) const BILLION: i64 = 1_000_000_000;
 
 pub(crate) async fn assert_canceled(client: &Client, start: i64, expected: i64) {
     let mut watcher = client.watch("k").prefix().revision(start).await.expect("the watch starts");
-    let response = watcher.next().await;
+    let response = timeout(TIMEOUT, watcher.next()).await.expect("the watcher is not left waiting");
     assert!(
         matches!(response, Err(Error::Compacted(end)) if end == expected),
         "{start}: {response:?}"

@@ -82,7 +82,9 @@ impl World {
     }
 
     fn raise(&mut self, n: usize) {
-        let Some(member) = self.leader_of(n).and_then(|leader| self.member(leader)) else { return };
+        // The operator is a client too.
+        let leader = self.leader_of(n).filter(|leader| !self.holds_clients(*leader));
+        let Some(member) = leader.and_then(|leader| self.member(leader)) else { return };
         let members = member.cluster().members().map(|member| member.id).collect();
         let raise = RevisionRaise { amount: RAISE_AMOUNT, members, ..RevisionRaise::default() };
         let request = InternalRaftRequest { revision_raise: Some(raise), ..<_>::default() };

@@ -287,6 +287,7 @@ impl World {
     /// Does the work of the server's background tasks.
     fn run_tasks(&mut self, n: usize) {
         self.raise_if_due(n);
+        let is_held = self.holds_clients(n);
 
         let (now, waiter) = (self.now, self.waiter(n, Request::Publish));
         let Some(process) = self.process(n) else { return };
@@ -301,7 +302,7 @@ impl World {
         let (id, has_leader) = (process.member.id(), process.member.raft().lead != 0);
         if process.member.can_exit(|id| process.streams.contains_key(&id)) {
             self.stop(n, None);
-        } else if !process.is_published && has_leader {
+        } else if !process.is_published && has_leader && !is_held {
             process.member.publish(waiter);
         } else if process.member.is_learner()
             && let Some(leader) = self.leader_of(n)
@@ -345,7 +346,6 @@ impl World {
         let results = std::mem::take(&mut *self.results.lock().expect("the lock is not poisoned"));
         for (host, request) in results {
             match request {
-                Request::Publish if self.holds_clients(host) => {}
                 Request::Publish => {
                     self.process(host).into_iter().for_each(|process| process.is_published = true)
                 }
