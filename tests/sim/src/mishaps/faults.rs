@@ -195,7 +195,8 @@ impl World {
         for n in 0..count {
             let (revision, bytes) = &self.backups[index];
             let bump = if is_own_tool { apply::restore_margin(*revision) } else { 0 };
-            let restore = if *revision > 1 { self.recoveries.restores } else { 0 };
+            self.recoveries.has_started_empty |= *revision + bump == 1;
+            let restore = self.recoveries.restores;
             let volume =
                 Volume { id: ids[&self.hosts[n].config.name], restore, ..Volume::default() };
             let path = Path::new("/backup");

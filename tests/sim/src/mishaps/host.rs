@@ -51,7 +51,7 @@ pub(super) struct Volume {
     /// If the volume lacks data of its member: the counter for a write that is lost as a result.
     pub loss: Option<Point>,
     pub had_force_flag: bool,
-    /// The number of the restore that has created this volume from a backup with keys, from 1; otherwise 0.
+    /// The number of the restore that has created this volume, from 1; otherwise 0.
     pub restore: u64,
     /// The positions in `World::forks` of the events from which this history descends.
     pub forks: BTreeSet<usize>,

@@ -22,6 +22,8 @@ pub(super) struct Recoveries {
     clock_errors: Vec<i64>,
     /// The number of restores so far.
     pub restores: u64,
+    /// Whether etcd's tool has restored a backup without keys. Such a cluster uses the first revisions again.
+    pub has_started_empty: bool,
     has_used_wrong_clock: bool,
 }
 
@@ -52,8 +54,8 @@ impl World {
 
     /// Returns true if each recovery must have passed all earlier revisions. A single one does so with any clock.
     pub(super) fn has_reliable_floors(&self) -> bool {
-        !self.recoveries.has_used_wrong_clock
-            || self.recoveries.restores + self.coverage.count(Point::Forced) == 1
+        let is_single = self.recoveries.restores + self.coverage.count(Point::Forced) == 1;
+        !self.recoveries.has_started_empty && (is_single || !self.recoveries.has_used_wrong_clock)
     }
 
     /// Lets a restored leader raise the revision, with the members to which it is connected.
