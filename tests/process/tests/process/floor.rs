@@ -86,6 +86,11 @@ fn start_together(members: &mut [Server]) {
     block_in_place(|| members.iter().for_each(Server::wait_ready));
 }
 
+fn rename(from: &Path, to: &Path) {
+    let status = Command::new("mv").args([from, to]).status();
+    assert!(status.expect("mv starts").success());
+}
+
 fn copy(from: &Path, to: &Path) {
     let status = Command::new("cp").arg("-a").args([from, to]).status();
     assert!(status.expect("cp starts").success());
@@ -240,7 +245,7 @@ async fn an_only_member_on_an_old_copy_is_raised_because_of_its_backup() {
     assert_succeeds(&member, "rehearse", "equals");
     block_in_place(|| member.stop());
     let right_directory = member.folder().join("right");
-    std::fs::rename(member.data_dir(), &right_directory).unwrap();
+    rename(&member.data_dir(), &right_directory);
     copy(&old_copy, &member.data_dir());
 
     let earliest = floor();
@@ -253,7 +258,7 @@ async fn an_only_member_on_an_old_copy_is_raised_because_of_its_backup() {
     // The operator corrects the mistake. Clients have seen the revisions of the copy by then.
     member.kill();
     member.delete_data();
-    std::fs::rename(&right_directory, member.data_dir()).unwrap();
+    rename(&right_directory, &member.data_dir());
     block_in_place(|| member.restart());
     assert!(revision(&member).await > raised);
     assert_succeeds(&member, "rehearse", "equals");
@@ -278,10 +283,10 @@ async fn the_doctor_reports_an_old_copy_that_has_served_before_its_backup_was_mo
     member.delete_data();
     copy(&old_copy, &member.data_dir());
 
-    std::fs::rename(&backup, &unmounted).unwrap();
+    rename(&backup, &unmounted);
     block_in_place(|| member.restart());
     assert_eq!(put(&kv, "k-new").await, 2);
-    std::fs::rename(&unmounted, &backup).unwrap();
+    rename(&unmounted, &backup);
     testkit::eventually("the doctor reports both", async || {
         let report = ctl(&member, "doctor").1;
         report.contains(NO_RAISE) && report.contains("later writes")
