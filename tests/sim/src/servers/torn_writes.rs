@@ -10,6 +10,8 @@ use crate::plan::Millis;
 use crate::rng::Rng;
 use crate::seeds::Simulated;
 use crate::world::Outcome;
+use prost::Message as _;
+use raftpb::{ConfChange, ConfChangeType};
 use server::config::BootstrapConfig;
 use server::simulated::Member;
 use server::{Config, Fatal};
@@ -155,6 +157,10 @@ impl World {
         let host = Host { fs: fs.clone(), ..Host::new(config) };
         let entries =
             host.boot(&self.plan, &self.clock, None)?.committed_entries(self.plan.members);
-        Ok(entries.iter().filter(|entry| change_id(entry) == Some(0)).count())
+
+        // A change of the member's own URLs follows in another write, and affects no quorum.
+        let forced = entries.iter().filter(|entry| change_id(entry) == Some(0));
+        let changes = forced.filter_map(|entry| ConfChange::decode(entry.data()).ok());
+        Ok(changes.filter(|change| change.r#type() != ConfChangeType::ConfChangeUpdateNode).count())
     }
 }
