@@ -31,14 +31,8 @@ impl StateMachine {
         if auth_info.revision > self.auth.revision() {
             self.accept_empty_ranges(auth_info.revision);
         }
-        permission::check_admin(&self.auth, auth_info, request)?;
-        if self.alarms.is_active(AlarmType::Corrupt) && quota::is_rejected_if_corrupt(request) {
-            return Err(Error::Corrupt.into());
-        }
-        if self.alarms.is_active(AlarmType::Nospace) && quota::needs_space(request) {
-            return Err(Error::NoSpace.into());
-        }
-        Permissions::new(&self.auth, &self.lessor, auth_info).check(request)?;
+        Permissions::new(&self.auth, &self.lessor, auth_info)
+            .check_entry(request, |alarm| self.alarms.is_active(alarm))?;
         let is_over_quota = quota::needs_space(request) && !self.has_space(request);
         let reply = self.route(request, has_waiting_client, deferred)?;
         if is_over_quota {
@@ -99,7 +93,8 @@ impl StateMachine {
             return self.compact(compaction).map(Reply::Compaction);
         }
         if let Some(grant) = &request.lease_grant {
-            return self.lease_grant(grant).map(Reply::LeaseGrant);
+            let user = permission::auth_info_of(request).username;
+            return self.lease_grant(grant, user).map(Reply::LeaseGrant);
         }
         if let Some(revoke) = &request.lease_revoke {
             return self.lease_revoke(revoke).map(Reply::LeaseRevoke);

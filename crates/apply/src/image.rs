@@ -315,9 +315,16 @@ pub struct Image {
     pub(crate) index: u64,
     pub(crate) term: u64,
     pub(crate) storage_version: Option<member::Version>,
+    pub(crate) has_lease_owners: bool,
 }
 
 impl Image {
+    /// Returns the image for a member of etcd, which would include the owners of leases in its hash.
+    #[must_use]
+    pub fn without_lease_owners(self) -> Self {
+        Self { has_lease_owners: false, ..self }
+    }
+
     /// Returns the index of the last entry in the image.
     #[must_use]
     pub fn index(&self) -> u64 {
@@ -331,7 +338,7 @@ impl Image {
     }
 
     /// Returns the CRC-32C of the names, keys and values of all buckets, in order (etcd `backend.Hash` with
-    /// `schema.DefaultIgnores`).
+    /// `schema.DefaultIgnores`). It omits the owners of leases.
     ///
     /// # Errors
     /// If the store cannot be read.
@@ -340,7 +347,10 @@ impl Image {
         for bucket in self.buckets()? {
             hash = crc32c::crc32c_append(hash, &bucket);
             let is_meta = bucket == Bucket::Meta.name().as_bytes();
+            let is_lease = bucket == Bucket::Lease.name().as_bytes();
             self.visit(&bucket, &mut |key, value| {
+                let without_owner = is_lease.then(|| lease::without_owner(value)).flatten();
+                let value = without_owner.as_deref().unwrap_or(value);
                 if !is_meta || !LOCAL_KEYS.contains(&key) {
                     hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, key), value);
                 }
@@ -434,7 +444,12 @@ impl Source for Image {
         }
         let bucket = Bucket::ALL.into_iter().find(|known| known.name().as_bytes() == bucket);
         let bucket = bucket.ok_or_else(|| bolt::Error::source("the image has no such bucket"))?;
-        let stored = self.buckets.bucket(bucket).iter();
+        let mut stored = self.buckets.bucket(bucket).iter();
+        if bucket == Bucket::Lease && !self.has_lease_owners {
+            return stored.try_for_each(|(id, record)| {
+                emit(id, lease::without_owner(record).as_deref().unwrap_or(record))
+            });
+        }
         let mut items: BTreeMap<&[u8], &[u8]> =
             stored.map(|(key, value)| (&key[..], &value[..])).collect();
         let (index, term) = (self.index.to_be_bytes(), self.term.to_be_bytes());

@@ -9,6 +9,8 @@ use api::etcdserverpb::{
     LeaseCheckpointRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest,
     LeaseRevokeResponse,
 };
+use mvcc::Read as _;
+use usage::tenant;
 
 const V3_6: member::Version = member::Version { major: 3, minor: 6, patch: 0 };
 
@@ -16,17 +18,30 @@ impl StateMachine {
     pub(crate) fn lease_grant(
         &mut self,
         request: &LeaseGrantRequest,
+        user: &str,
     ) -> Result<LeaseGrantResponse, Failure> {
         let min_ttl = self.settings.min_lease_ttl;
+        let owner = self.tenant_of(user);
         let ttl = self
             .lessor
-            .grant(&mut self.store, request.id, request.ttl, min_ttl)
+            .grant(&mut self.store, request.id, request.ttl, min_ttl, owner)
             .map_err(client_error)?;
         let lease = lease::Lease { id: request.id, ttl, remaining_ttl: 0 };
         self.recent_states.add_lease(lease);
         self.lease_events.push(LeaseEvent::Granted(lease));
         let header = header(self.mvcc.revision());
         Ok(LeaseGrantResponse { header, id: request.id, ttl, error: String::new() })
+    }
+
+    /// Returns the first existing tenant to which a user belongs.
+    fn tenant_of(&mut self, user: &str) -> lease::Owner {
+        tenant::names_in_roles(&self.auth.user(user)?.roles).find_map(|name| {
+            // Unlike a view, a transaction has the earlier changes of this batch.
+            let txn = self.mvcc.begin(&mut self.store);
+            let description = txn.meta(tenant::key(name).as_bytes());
+            txn.end();
+            tenant::id(name, description?.create_revision)
+        })
     }
 
     /// Deletes a lease and its attached keys, in the order of the keys' bytes. All changes are in one commit of the

@@ -59,7 +59,7 @@ pub use machine::{
     Settings, StateMachine, StoreHandles, TokenEvent,
 };
 pub use op::{Op, Operations};
-pub use permission::{Permissions, needs_admin};
+pub use permission::{Permissions, auth_info_of, needs_admin};
 pub use quota::{GRANT_COST, put_cost, txn_cost};
 pub use raise::{RAISE_AMOUNT, raise_after_loss, raise_in};
 pub use recent_states::RecentState;

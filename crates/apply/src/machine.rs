@@ -219,6 +219,7 @@ impl StateMachine {
             index: self.store.consistent_index(),
             term: self.store.term(),
             storage_version: self.cluster.storage_version(),
+            has_lease_owners: true,
         }
     }
 

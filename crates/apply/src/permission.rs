@@ -1,16 +1,16 @@
 //! Checks whether the user in a log entry is permitted to make the entry's request. When an entry is applied,
-//! `dispatch.rs` first calls `check_admin`, then checks the alarms, then calls `Permissions::check`, and then checks
-//! the quota.
+//! `dispatch.rs` calls `Permissions::check_entry`, and then checks the quota.
 //!
 //! Compat: the result depends only on the entry, with its user and auth revision, and on the replicated state. Every
 //! check is the same as in etcd 3.7 (`etcdserver/apply/auth.go`). If one member rejected a request that another one
 //! applies, their data would differ. Stricter checks must be made before the request is proposed. The crate `server`
 //! handles the differences of earlier releases in that way (`requests/propose/older_members.rs`).
 
+use crate::quota;
 use api::Error;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{
-    DeleteRangeRequest, InternalRaftRequest, PutRequest, RequestOp, TxnRequest,
+    AlarmType, DeleteRangeRequest, InternalRaftRequest, PutRequest, RequestOp, TxnRequest,
 };
 use auth::{Access, AuthInfo, AuthStore};
 use bytes::Bytes;
@@ -27,7 +27,8 @@ pub struct Permissions<'a> {
 }
 
 /// Returns the user and the auth revision in the header of a request. Without a header, the user name is empty.
-pub(crate) fn auth_info_of(request: &InternalRaftRequest) -> AuthInfo<'_> {
+#[must_use]
+pub fn auth_info_of(request: &InternalRaftRequest) -> AuthInfo<'_> {
     let header = request.header.as_ref();
     header.map_or_else(AuthInfo::default, |header| AuthInfo {
         username: &header.username,
@@ -53,18 +54,6 @@ pub fn needs_admin(request: &InternalRaftRequest) -> bool {
         || request.auth_role_list.is_some()
 }
 
-/// Checks that the user has the role `root`, if [`needs_admin`] is true for the request.
-///
-/// # Errors
-/// Those of [`AuthStore::check_admin`].
-pub(crate) fn check_admin(
-    auth: &AuthStore,
-    auth_info: AuthInfo<'_>,
-    request: &InternalRaftRequest,
-) -> Result<(), Error> {
-    if needs_admin(request) { auth.check_admin(auth_info) } else { Ok(()) }
-}
-
 /// Returns true if the request is a login, or only reads users, roles or the state of authentication.
 pub(crate) fn is_login_or_auth_read(request: &InternalRaftRequest) -> bool {
     request.auth_status.is_some()
@@ -87,6 +76,28 @@ impl<'a> Permissions<'a> {
     #[must_use]
     pub fn without_lease_checks(auth: &'a AuthStore, auth_info: AuthInfo<'a>) -> Self {
         Self { auth, lessor: None, auth_info }
+    }
+
+    /// Checks the user and the alarms. Compat: the order of the checks is etcd's, because it determines the error.
+    ///
+    /// # Errors
+    /// Those of [`Permissions::check`], `Corrupt` and `NoSpace`.
+    #[inline]
+    pub fn check_entry(
+        &self,
+        request: &InternalRaftRequest,
+        is_active: impl Fn(AlarmType) -> bool,
+    ) -> Result<(), Error> {
+        if needs_admin(request) {
+            self.auth.check_admin(self.auth_info)?;
+        }
+        if is_active(AlarmType::Corrupt) && quota::is_rejected_if_corrupt(request) {
+            return Err(Error::Corrupt);
+        }
+        if is_active(AlarmType::Nospace) && quota::needs_space(request) {
+            return Err(Error::NoSpace);
+        }
+        self.check(request)
     }
 
     /// Checks whether the user may send a request that needs no administrator. If [`needs_admin`] is true, the caller
@@ -202,6 +213,8 @@ impl<'a> Permissions<'a> {
     }
 }
 
+#[cfg(test)]
+mod lease_owners;
 #[cfg(test)]
 mod missing_checks;
 #[cfg(test)]

@@ -56,6 +56,7 @@ pub use gates::Gates;
 pub use help::help;
 pub use logger as log;
 pub use logging::check_log;
+pub use memory::budget as memory_budget;
 pub use net::notify_ready;
 pub use note::Note;
 pub use parse::{Action, parse};

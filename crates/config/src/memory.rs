@@ -14,7 +14,11 @@ pub(crate) fn watch_bytes_min(text: &str) -> u64 {
     if is_auto(text) { server::Config::default().requests.watch_bytes_min } else { 0 }
 }
 
-pub(crate) fn budget(text: &str) -> Result<u64, String> {
+/// Returns the bytes that a value of `--memory-budget` stands for, at a member or at the gRPC proxy.
+///
+/// # Errors
+/// The text for the user, if the value is neither `auto` nor a plausible size.
+pub fn budget(text: &str) -> Result<u64, String> {
     if is_auto(text) {
         return Ok(server::Config::default().requests.memory_budget);
     }

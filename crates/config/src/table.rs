@@ -141,7 +141,7 @@ flags! {
     QuotaBackendBytes: Int64, "quota-backend-bytes" = "0",
         "Database size limit in bytes; 0 is 2 GiB, -1 is none";
     CompactNearQuota: Switch, "compact-near-quota" = "false",
-        "Compact when the store is nearly full (not in etcd)";
+        "Compact a full store; on with tenants (not in etcd)";
     MemoryBudget: Exact, "memory-budget" = "auto",
         "Memory for clients, such as 1GiB (not in etcd)";
     BackendBboltFreelistType: Text, "backend-bbolt-freelist-type" = "map",

@@ -70,6 +70,7 @@ files! {
         "outcome.js"
         "overview.js"
         "remove.js"
+        "reserved.js"
         "restore.js"
         "rights.js"
         "route.js"

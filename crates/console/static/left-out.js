@@ -4,13 +4,14 @@ import { el } from "./dom.js";
 import { dialog, keyList } from "./dialog.js";
 
 /** @typedef {{keys: Uint8Array[], count: number}} Keys The first keys, and the number of all. */
-/** @typedef {{locks?: Keys, busy?: Keys, expired?: Keys, missing?: Keys}} LeftOut */
+/** @typedef {{locks?: Keys, busy?: Keys, expired?: Keys, missing?: Keys, reserved?: Keys}} LeftOut */
 
 const REASONS = {
   locks: "Left out, because they can be locks",
   busy: "Left out, because another client has just changed them",
   expired: "Left out, because their leases have ended",
   missing: "Left out, because their leases do not exist here",
+  reserved: "Left out, because they belong to the cluster",
 };
 
 /**

@@ -10,6 +10,7 @@ import { keysChanged, keyValue, lastState } from "./explore.js";
 import { isLockKey } from "./lease.js";
 import { showFailure } from "./outcome.js";
 import { leftOutLists, reportLeftOut } from "./left-out.js";
+import { isReserved, outsideReserved } from "./reserved.js";
 import { rangeText, undoDeletion } from "./restore.js";
 
 /** @import { KeyRange } from "./restore.js" */
@@ -35,13 +36,13 @@ export function removeKey(kv) {
 }
 
 /**
- * Lists the keys with a prefix, and deletes those that are no locks and have not changed since.
+ * Lists the keys with a prefix, and deletes those that are no locks and have not changed since. Reserved keys stay,
+ * unless the prefix names them.
  * @param {Uint8Array} prefix
  */
 export async function removePrefix(prefix) {
   const range = { key: prefix.length ? prefix : ALL_KEYS, rangeEnd: prefixEnd(prefix) };
-  const reply = await call("kv/range", { ...fields(range), limit: LISTED_KEYS_MAX, keys_only: true });
-  const [total, since, keys] = [Number(reply.count ?? 0), Number(reply.header.revision), names(reply)];
+  const { total, revision: since, keys } = await listDeletable(range, { limit: LISTED_KEYS_MAX });
   const locks = await findLocks(range, since);
   const question = locks.length ? "Delete keys" : `Delete ${count(total, "key")}`;
   confirmDeletion({
@@ -53,6 +54,35 @@ export async function removePrefix(prefix) {
       typedConfirmation(total, nameText(prefix) || "all keys"),
     ],
   });
+}
+
+/**
+ * Returns the parts of a range that its deletion may change.
+ * @param {KeyRange} range
+ * @param {KeyRange[]} parts
+ */
+function deletable(range, parts = [range]) {
+  return !range.rangeEnd.length || isReserved(range.key) ? parts : parts.flatMap(outsideReserved);
+}
+
+/**
+ * Returns the first keys that the deletion of a range may change, their total number, and the revision of the read.
+ * @param {KeyRange} range
+ * @param {{limit: number, max_mod_revision?: number}} filter
+ * @param {import("./api.js").Options} [options]
+ */
+async function listDeletable(range, filter, options) {
+  /** @type {Uint8Array[]} */
+  const keys = [];
+  let total = 0;
+  let revision = 0;
+  for (const part of deletable(range)) {
+    const reply = await call("kv/range", { ...fields(part), ...filter, keys_only: true, revision }, options);
+    revision ||= Number(reply.header.revision);
+    total += Number(reply.count ?? 0);
+    keys.push(...names(reply));
+  }
+  return { keys: keys.slice(0, filter.limit), total, revision };
 }
 
 /**
@@ -77,7 +107,7 @@ function confirmDeletion({ title, question, range, since, locks, first, body, co
    */
   async function finishIfDeleted(options) {
     const kept = includeAll.checked ? 0 : locks.length;
-    const remaining = names(await call("kv/range", { ...fields(range), keys_only: true, max_mod_revision: since, limit: kept + 1 }, options));
+    const { keys: remaining } = await listDeletable(range, { max_mod_revision: since, limit: kept + 1 }, options);
     const last = remaining.length <= kept && first && await lastState(first, options);
     if (!last) return false;
     box.close();
@@ -94,8 +124,8 @@ function confirmDeletion({ title, question, range, since, locks, first, body, co
       progress.busy = [];
       fill(errors);
       try {
-        if (includeAll.checked) await deleteUnchanged([range], Number.MAX_SAFE_INTEGER - 1, progress);
-        else await deleteUnchanged(without(range, locks), since, progress);
+        if (includeAll.checked) await deleteUnchanged(deletable(range), Number.MAX_SAFE_INTEGER - 1, progress);
+        else await deleteUnchanged(deletable(range, without(range, locks)), since, progress);
         if (isUncertain && await finishIfDeleted()) return;
       } catch (error) {
         isUncertain ||= error.mayHaveHappened;

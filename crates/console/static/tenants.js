@@ -30,10 +30,11 @@ export async function tenantsTable(rules, options) {
     const title = el("th", { scope: "row" }, name(key.subarray(TENANTS.length)));
     const { prefix, users } = description(value);
     if (!prefix) return stackRow(COLUMNS, title, el("td", { colspan: COLUMNS.length - 1 }, "Its key does not describe a tenant."));
-    const limits = rules.find(({ target }) => target === `prefix ${prefix}`)?.limits;
+    const targets = [`prefix ${prefix}`, `tenant ${toText(key.subarray(TENANTS.length))}`];
+    const limits = rules.filter(({ target }) => targets.includes(target)).flatMap((rule) => rule.limits ?? []);
     return stackRow(COLUMNS, title,
       el("td", { class: "mono" }, el("a", { href: route.link("keys", { prefix }), "data-action": prefix }, name(fromText(prefix)))),
-      el("td", null, stateOf(prefix) ?? "active"), el("td", null, users.join(", ")), el("td", null, limits?.map(useLine) ?? "no limits"));
+      el("td", null, stateOf(prefix) ?? "active"), el("td", null, users.join(", ")), el("td", null, limits.length ? limits.map(useLine) : "no limits"));
   });
   return el("table", { class: "stack inline", "aria-label": "Tenants" }, tableHead(COLUMNS), el("tbody", null, rows));
 }

@@ -11,6 +11,7 @@ import { leftOutLists, reportLeftOut } from "./left-out.js";
 import { putIfUnchanged } from "./edit.js";
 import { isLockKey, readLease } from "./lease.js";
 import { changeProblem } from "./outcome.js";
+import { isBoundToStore, isReserved } from "./reserved.js";
 
 /**
  * @typedef {object} Item
@@ -40,7 +41,7 @@ export async function exportFolder(prefix, revision) {
   const parts = [];
   for (;;) {
     const { header, kvs = [], more } = await call("kv/range", request);
-    parts.push(new Blob(kvs.map(keyValue).map(line)));
+    parts.push(new Blob(kvs.map(keyValue).filter(({ key }) => isReserved(prefix) || !isBoundToStore(key)).map(line)));
     if (!more) break;
     request.revision ||= header.revision;
     request.key = toBase64(concat(fromBase64(kvs.at(-1).key), Uint8Array.of(0)));
@@ -111,8 +112,9 @@ export function importKeys() {
     if (!input.files.length) return;
     const items = await readItems(input.files[0]);
     const [locks, changed, leases] = [[], new Set(), new Map()];
+    const reserved = items.map(({ key }) => key).filter(isBoundToStore);
     missingLeases.clear();
-    const isComplete = await forEach(items, async (item) => {
+    const isComplete = await forEach(items.filter(({ key }) => !isBoundToStore(key)), async (item) => {
       const { key, value, lease } = item;
       const { kv } = await get(key);
       if (kv && equal(kv.value, value)) return;
@@ -128,14 +130,15 @@ export function importKeys() {
     });
     if (!isComplete) return;
     differing = items.filter((item) => changed.has(item));
-    showChanges(items.length, locks);
+    showChanges(items.length, locks, reserved);
   }
 
   /**
    * @param {number} total
    * @param {Uint8Array[]} locks
+   * @param {Uint8Array[]} reserved
    */
-  function showChanges(total, locks) {
+  function showChanges(total, locks, reserved) {
     const summary = el("div", { class: "changes" });
     const submit = button("", null, { type: "submit", class: "danger" });
     ttl.oninput = () => {
@@ -145,7 +148,7 @@ export function importKeys() {
       fill(summary,
         el("p", null, `The file has ${count(total, "key")}. The import creates ${number(created.length)}, and overwrites ${number(overwritten.length)}.`),
         keyList("Keys to import", overwritten.concat(created), all.length, ({ key, revision }) => el("li", null, revision ? "overwrite " : "create ", name(key))),
-        leftOutLists({ locks: counted(locks), missing: counted(missing) }));
+        leftOutLists({ locks: counted(locks), missing: counted(missing), reserved: counted(reserved) }));
       submit.textContent = `Import ${count(all.length, "key")}`;
       submit.hidden = !all.length;
     };

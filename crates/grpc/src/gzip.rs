@@ -35,7 +35,7 @@ pub fn is_announced(encoding: &[u8]) -> Result<bool, Status> {
 ///
 /// # Errors
 /// The message is too large or invalid. The error texts are those of grpc-go.
-pub(crate) fn decompress(compressed: &[u8], max: usize) -> Result<Bytes, Status> {
+pub fn decompress(compressed: &[u8], max: usize) -> Result<Bytes, Status> {
     let mut message = Vec::new();
     let read = MultiGzDecoder::new(compressed).take(max as u64 + 1).read_to_end(&mut message);
     if let Err(error) = read {

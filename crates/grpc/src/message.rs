@@ -61,12 +61,25 @@ impl MessageReader {
         allows_compression: bool,
         max: usize,
     ) -> Result<Option<Bytes>, Status> {
+        self.next_message_with(data, allows_compression, max, |body| gzip::decompress(&body, max))
+    }
+
+    /// Like [`MessageReader::next_message`], but passes a compressed message to `decompress`.
+    ///
+    /// # Errors
+    /// Those of `next_message` and of `decompress`.
+    #[inline]
+    pub fn next_message_with(
+        &mut self,
+        data: &mut Bytes,
+        allows_compression: bool,
+        max: usize,
+        decompress: impl FnOnce(Bytes) -> Result<Bytes, Status>,
+    ) -> Result<Option<Bytes>, Status> {
         match self.split_message(data, max) {
             Ok(None) => Ok(None),
             Ok(Some(Message { flag: 0, body })) => Ok(Some(body)),
-            Ok(Some(Message { flag: 1, body })) if allows_compression => {
-                gzip::decompress(&body, max).map(Some)
-            }
+            Ok(Some(Message { flag: 1, body })) if allows_compression => decompress(body).map(Some),
             Ok(Some(message)) => Err(unsupported_flag(message.flag)),
             Err(TooLarge(len)) => Err(message_too_large(len, max)),
         }

@@ -40,6 +40,14 @@ impl Body {
     pub(crate) fn new(queue: Arc<BodyQueue>, remaining: Option<u64>) -> Self {
         Self { queue: Some(queue), remaining }
     }
+
+    /// Stops counting the unread data of this body in the window of the connection, so that the other calls continue while
+    /// the service does not read. Only the window of the stream then limits that data, so the service must count it.
+    pub fn leave_connection_window(&self) {
+        if let Some(queue) = &self.queue {
+            queue.window.leave_connection_window();
+        }
+    }
 }
 
 impl http_body::Body for Body {
@@ -111,6 +119,9 @@ impl fmt::Debug for Body {
 pub(crate) trait Window: Send + Sync {
     /// Reopens the window for `bytes` bytes that were read or dropped.
     fn reopen(&self, bytes: usize);
+
+    /// See [`Body::leave_connection_window`].
+    fn leave_connection_window(&self);
 }
 
 /// Received data that the service has not read yet.
@@ -190,6 +201,8 @@ mod tests {
         fn reopen(&self, bytes: usize) {
             self.0.fetch_add(bytes, Ordering::Relaxed);
         }
+
+        fn leave_connection_window(&self) {}
     }
 
     /// Returns a body whose `content-length` is `len`, its queue, and the window.

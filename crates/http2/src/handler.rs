@@ -32,13 +32,19 @@ pub trait Handler: Send + 'static {
     /// that stores a small field of the message for a long time should therefore copy that field.
     fn message(&mut self, call: &mut Self::Call, message: Bytes);
 
-    /// Called when the message of a unary call starts, if its `len` exceeds the window of a stream. The client may
-    /// send the rest at once, unless the handler pauses the call ([`Responder::pause`]).
-    fn large_message_started(&mut self, call: &mut Self::Call, len: usize) {
+    /// Called once for a message of `len` bytes that has not arrived in one frame, so that the connection must store it.
+    /// If the message of a unary call exceeds the window of a stream, the client may send the rest at once, unless the
+    /// handler pauses the call ([`Responder::pause`]).
+    ///
+    /// # Errors
+    /// An error rejects the message.
+    fn message_started(&mut self, call: &mut Self::Call, len: usize) -> Result<(), Status> {
         let _ = (call, len);
+        Ok(())
     }
 
-    /// Called instead of [`Handler::message`] for a message that is too large or invalid. The call then ends with `status`.
+    /// Called instead of [`Handler::message`] for a message that is too large, invalid or rejected. The call then ends
+    /// with `status`.
     fn message_rejected(&mut self, call: &mut Self::Call, status: &Status) {
         let _ = (call, status);
     }
@@ -96,8 +102,8 @@ impl<H: Handler> Handler for Option<H> {
         self.as_mut().expect("only a handler opens fast calls").message(call, message);
     }
 
-    fn large_message_started(&mut self, call: &mut H::Call, len: usize) {
-        self.as_mut().expect("only a handler opens fast calls").large_message_started(call, len);
+    fn message_started(&mut self, call: &mut H::Call, len: usize) -> Result<(), Status> {
+        self.as_mut().expect("only a handler opens fast calls").message_started(call, len)
     }
 
     fn wide_window(&mut self) -> Option<u32> {

@@ -304,6 +304,10 @@ impl<M: Send> Window for CallState<M> {
             self.add_entry(OutboxEntry::Consumed(bytes));
         }
     }
+
+    fn leave_connection_window(&self) {
+        self.add_entry(OutboxEntry::LeaveConnectionWindow);
+    }
 }
 
 /// An entry of the outbox.
@@ -329,6 +333,8 @@ pub(crate) enum OutboxEntry<M> {
     /// The service has consumed this number of bytes from the body of a request, so the receive window can be reopened
     /// by that much. A [`PauseGuard`] sends 0, only to wake the connection's task.
     Consumed(usize),
+    /// See [`crate::Body::leave_connection_window`].
+    LeaveConnectionWindow,
 }
 
 /// The responses of all calls of a connection that its task has not handled yet.

@@ -5,11 +5,11 @@
 //! `server/storage/schema/lease.go`).
 
 use crate::term_checkpoint::TermCheckpoint;
-use api::leasepb;
 use backend::{Bucket, Buckets, Store};
 use bytes::Bytes;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroI64;
 
 /// All leases and their keys.
 #[derive(Debug, Default)]
@@ -39,7 +39,27 @@ pub struct Lease {
 #[derive(Debug)]
 struct LeaseWithKeys {
     lease: Lease,
+    owner: Owner,
     keys: BTreeSet<Bytes>,
+}
+
+/// The tenant to which a lease belongs (`usage::tenant::id`).
+///
+/// Invariant: the owner affects no entry's result, because members of etcd do not know it.
+pub type Owner = Option<NonZeroI64>;
+
+/// A record in the bucket `lease`: etcd's `leasepb.Lease`, and a field that etcd ignores. Each release deletes the
+/// record with its lease, so a later lease with the same id cannot inherit the owner.
+#[derive(Message)]
+struct Record {
+    #[prost(int64, tag = "1")]
+    id: i64,
+    #[prost(int64, tag = "2")]
+    ttl: i64,
+    #[prost(int64, tag = "3")]
+    remaining_ttl: i64,
+    #[prost(int64, tag = "1000")]
+    owner: i64,
 }
 
 /// The reason why a lease request is rejected, or why the stored leases cannot be loaded. All members reject the
@@ -99,14 +119,15 @@ impl Lessor {
     ) -> Result<(Self, Vec<(Bytes, i64)>), Error> {
         let mut lessor = Self::default();
         for (key, value) in buckets.bucket(Bucket::Lease) {
-            let stored = leasepb::Lease::decode(value.as_ref())
-                .map_err(|_| Error::Corrupt { key: key.clone() })?;
+            let stored =
+                Record::decode(value.as_ref()).map_err(|_| Error::Corrupt { key: key.clone() })?;
             if key.as_ref() != stored.id.to_be_bytes() {
                 return Err(Error::Corrupt { key: key.clone() });
             }
             let ttl = stored.ttl.max(min_ttl);
             let lease = Lease { id: stored.id, ttl, remaining_ttl: stored.remaining_ttl };
-            lessor.leases.insert(lease.id, LeaseWithKeys { lease, keys: BTreeSet::new() });
+            let owner = NonZeroI64::new(stored.owner);
+            lessor.leases.insert(lease.id, LeaseWithKeys { lease, owner, keys: BTreeSet::new() });
         }
         let mut orphans = Vec::new();
         for (key, id) in keys {
@@ -129,6 +150,7 @@ impl Lessor {
         id: i64,
         ttl: i64,
         min_ttl: i64,
+        owner: Owner,
     ) -> Result<i64, Error> {
         if id == 0 {
             return Err(Error::NotFound);
@@ -140,8 +162,8 @@ impl Lessor {
             return Err(Error::Exists);
         }
         let lease = Lease { id, ttl: ttl.max(min_ttl), remaining_ttl: 0 };
-        save(store, &lease);
-        self.leases.insert(id, LeaseWithKeys { lease, keys: BTreeSet::new() });
+        save(store, &lease, owner);
+        self.leases.insert(id, LeaseWithKeys { lease, owner, keys: BTreeSet::new() });
         Ok(lease.ttl)
     }
 
@@ -199,7 +221,7 @@ impl Lessor {
         let Some(entry) = self.leases.get_mut(&id) else { return };
         entry.lease.remaining_ttl = remaining_ttl;
         if persist {
-            save(store, &entry.lease);
+            save(store, &entry.lease, entry.owner);
         }
     }
 
@@ -218,6 +240,12 @@ impl Lessor {
     /// Returns all leases, ordered by id.
     pub fn list(&self) -> impl Iterator<Item = Lease> {
         self.leases.values().map(|entry| entry.lease)
+    }
+
+    /// Returns the owner of a lease.
+    #[must_use]
+    pub fn owner(&self, id: i64) -> Owner {
+        self.leases.get(&id)?.owner
     }
 
     /// Returns the keys attached to a lease in byte order, or `None` if it does not exist.
@@ -252,21 +280,29 @@ impl Lessor {
 pub fn remove_foreign_checkpoints(store: &mut Store, term: u64) {
     let leases = store.buckets().bucket(Bucket::Lease).values();
     // Invalid entries are reported when the leases are loaded.
-    let leases = leases.filter_map(|value| leasepb::Lease::decode(value.as_ref()).ok());
-    let is_foreign = |lease: &leasepb::Lease| {
+    let leases = leases.filter_map(|value| Record::decode(value.as_ref()).ok());
+    let is_foreign = |lease: &Record| {
         let checkpoint = TermCheckpoint::decode(lease.remaining_ttl);
         lease.remaining_ttl != 0
             && (term <= 1 || checkpoint.is_some_and(|checkpoint| checkpoint.is_after(term)))
     };
     let foreign: Vec<_> = leases.filter(is_foreign).collect();
-    for leasepb::Lease { id, ttl, .. } in foreign {
-        save(store, &Lease { id, ttl, remaining_ttl: 0 });
+    for Record { id, ttl, owner, .. } in foreign {
+        save(store, &Lease { id, ttl, remaining_ttl: 0 }, NonZeroI64::new(owner));
     }
 }
 
-fn save(store: &mut Store, lease: &Lease) {
+/// Returns the record that etcd has for the same lease, or `None` if `record` has no owner, and so is that record.
+#[must_use]
+pub fn without_owner(record: &[u8]) -> Option<Vec<u8>> {
+    let record = Record::decode(record).ok().filter(|record| record.owner != 0)?;
+    Some(Record { owner: 0, ..record }.encode_to_vec())
+}
+
+fn save(store: &mut Store, lease: &Lease, owner: Owner) {
     let Lease { id, ttl, remaining_ttl } = *lease;
-    let value = leasepb::Lease { id, ttl, remaining_ttl }.encode_to_vec();
+    let owner = owner.map_or(0, NonZeroI64::get);
+    let value = Record { id, ttl, remaining_ttl, owner }.encode_to_vec();
     store.set(Bucket::Lease, &id.to_be_bytes(), &value);
 }
 

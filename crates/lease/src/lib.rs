@@ -2,7 +2,8 @@
 //!
 //! The crate has two independent parts. [`Lessor`] contains the leases and the keys attached to them. It is part of the
 //! state machine (`crates/apply`), and is changed only by applied entries. So all members have the same leases and
-//! keys. Only a lease's time to live (see `min_ttl`) and its checkpoint (see `Lessor::checkpoint`) can differ.
+//! keys. Only a lease's time to live (see `min_ttl`), its checkpoint (see `Lessor::checkpoint`) and its
+//! [`Owner`] can differ.
 //!
 //! [`Expiry`] keeps the deadlines of these leases on one member. The caller passes the current time to it. It returns
 //! expired leases, which the leader then revokes through the log, and processes renewals. None of its state is
@@ -23,4 +24,6 @@ mod term_checkpoint;
 pub use expiry::{
     CHECKPOINT_BATCH, Expiry, ExpiryError, Options, REVOKE_BATCH, Renewal, Terms, TimeToLive,
 };
-pub use lessor::{Error, Lease, Lessor, MAX_TTL, min_ttl, remove_foreign_checkpoints};
+pub use lessor::{
+    Error, Lease, Lessor, MAX_TTL, Owner, min_ttl, remove_foreign_checkpoints, without_owner,
+};

@@ -2,6 +2,7 @@
 //!
 //! A client can remember a revision of *another past*: of writes that this store has lost, or of the store from which its
 //! keys were moved. Reads and watches that rest on such a revision fail as compacted, so that the client lists again.
+//! For moved keys, the raise acts like a compaction, because their earlier history in this store is another owner's.
 //!
 //! ```text
 //!   ... common ] [ uncertain ... last ] [ never used ] [ raised_to ...
@@ -65,10 +66,12 @@ pub struct Raise {
 
 impl Gap {
     fn contains(&self, revision: i64, keys: Option<KeyRange<'_>>) -> bool {
-        let is_moved = |keys: KeyRange<'_>| {
-            !self.key.is_empty() && keys.overlaps(KeyRange::new(&self.key, &self.range_end))
-        };
-        revision < self.raised_to && (revision > self.common || keys.is_some_and(is_moved))
+        revision < self.raised_to
+            && (revision > self.common || keys.is_some_and(|keys| self.has_moved(keys)))
+    }
+
+    fn has_moved(&self, keys: KeyRange<'_>) -> bool {
+        !self.key.is_empty() && keys.overlaps(KeyRange::new(&self.key, &self.range_end))
     }
 }
 
@@ -123,6 +126,12 @@ impl Gaps {
         self.after(revision).any(|gap| gap.contains(revision, keys))
     }
 
+    /// Returns the revision of the last raise for a move of this key, or 0.
+    pub(crate) fn moved_at(&self, key: &[u8]) -> i64 {
+        let last = self.list().iter().rev().find(|gap| gap.has_moved(KeyRange::One(key)));
+        last.map_or(0, |gap| gap.raised_to)
+    }
+
     /// Returns the first revision from `revision` on that is in no gap of these keys.
     #[must_use]
     pub fn first_readable(&self, revision: i64, keys: KeyRange<'_>) -> i64 {
@@ -166,7 +175,11 @@ impl Gaps {
 mod tests {
     use super::*;
     use crate::testing::Member;
-    use crate::{RangeQuery, Read as _};
+    use crate::{
+        KeyRanges, ListQuery, PageLimits, RangeQuery, Read as _, SearchQuery, SearchText, SizeQuery,
+    };
+
+    const PAGE: PageLimits = PageLimits { entries: 100, bytes: 1 << 20 };
 
     /// Returns a store with the revisions 2 to 5, which is then raised to 105.
     fn raised(raise: Raise) -> Member {
@@ -209,6 +222,82 @@ mod tests {
         for keys in [KeyRange::One(b"m"), KeyRange::From(b"m0"), KeyRange::Between(b"a", b"m/")] {
             assert_eq!(watchable(&member, keys), [0, 1, 2, 3, 4, 5, 6, 105, 106], "{keys:?}");
         }
+    }
+
+    /// Returns a store in which `m/1`, `m/2` and `z` have existed at revision 4. `m/` has moved here at 107, and has `m/1`.
+    fn after_a_move() -> Member {
+        let mut member = Member::new();
+        for key in ["m/1", "m/2", "z"] {
+            member.put(key, "former");
+        }
+        for key in ["m/1", "m/2", "z"] {
+            let mut txn = member.mvcc.begin(&mut member.store);
+            txn.delete_range(key.as_bytes(), b"");
+            assert!(txn.end().is_some());
+        }
+
+        let raise =
+            Raise { amount: 100, key: "m/".into(), range_end: "m0".into(), ..<_>::default() };
+        member.mvcc.raise(&mut member.store, raise);
+        member.put("m/1", "moved");
+        member
+    }
+
+    fn history(member: &Member, key: &str) -> Vec<i64> {
+        let page = member.mvcc.views().latest().revisions(key.as_bytes(), 0, false, PAGE);
+        page.entries.iter().map(|revision| revision.entry.mod_revision).collect()
+    }
+
+    #[test]
+    fn the_history_of_a_moved_key_starts_at_the_raise() {
+        let mut member = after_a_move();
+        assert_eq!(history(&member, "m/1"), [108]);
+        assert_eq!(history(&member, "m/2"), [0; 0]);
+        assert_eq!(history(&member, "z"), [7, 4]);
+
+        // A move raises again if its source catches up.
+        member.put("m/1", "changed");
+        let raise = Raise { key: "m/".into(), range_end: "m0".into(), ..<_>::default() };
+        member.mvcc.raise(&mut member.store, raise);
+        member.commit();
+        assert_eq!(history(&member, "m/1"), [109]);
+    }
+
+    #[test]
+    fn no_list_names_a_key_from_before_a_move() {
+        let member = after_a_move();
+        let view = member.mvcc.views().latest();
+
+        let text = SearchText::new("", false);
+        let search = SearchQuery { prefix: Bytes::new(), text, revision: 0, with_deleted: true };
+        let found = view.search(&search, &KeyRanges::all(), b"", PAGE).unwrap().page.entries;
+        assert_eq!(Vec::from_iter(found.into_iter().map(|entry| entry.key)), ["m/1", "z"]);
+
+        let list = ListQuery { prefix: "m/".into(), with_deleted: true, ..ListQuery::default() };
+        assert_eq!(view.list(&list, &KeyRanges::all(), PAGE).unwrap().entries.len(), 1);
+
+        let sizes = SizeQuery { prefix: "m/".into(), depth: 0, rows: 9 };
+        let (rows, total) = view.key_sizes(&sizes, || false).unwrap();
+        assert_eq!(Vec::from_iter(rows.into_iter().map(|row| row.name)), [b"m/1"]);
+        assert_eq!(total.old_revisions, 4, "the hidden records still need space");
+    }
+
+    #[test]
+    fn moved_keys_can_be_neither_listed_nor_restored_at_an_earlier_revision() {
+        let member = after_a_move();
+        let view = member.mvcc.views().latest();
+
+        let list = |prefix: &'static str, ranges: KeyRanges| {
+            let query = ListQuery { prefix: prefix.into(), revision: 4, ..ListQuery::default() };
+            view.list(&query, &ranges, PAGE).map(|page| page.entries.len())
+        };
+        assert!(matches!(list("", KeyRanges::all()), Err(Error::Compacted)));
+        assert_eq!(list("z", KeyRanges::all()).unwrap(), 1);
+        assert_eq!(list("", KeyRanges::new([(Bytes::from("z"), None)])).unwrap(), 1);
+
+        let restore = |key: &'static str| view.restoration(&key.into(), &"\0".into(), 4, |_| true);
+        assert!(matches!(restore("m/2"), Err(Error::Compacted)));
+        assert!(restore("z").is_ok());
     }
 
     #[test]

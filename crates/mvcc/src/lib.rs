@@ -52,8 +52,8 @@ pub use changes::{Change, Changes};
 pub use compact::{Budget, Progress};
 pub use error::{Error, Result};
 pub use explore::{
-    KeyEntry, KeyRanges, ListEntry, ListQuery, Page, PageLimits, PastRevision, Restoration,
-    RestoredKey, SearchQuery, SearchStep, SearchText,
+    KeyEntry, KeyFilter, KeyRanges, ListEntry, ListQuery, Page, PageLimits, PastRevision,
+    Restoration, RestoredKey, SearchQuery, SearchStep, SearchText,
 };
 pub use gaps::{Gap, Gaps, Raise};
 pub use hash::KeyHash;

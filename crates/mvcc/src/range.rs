@@ -186,14 +186,13 @@ pub struct Scope<'a> {
 
 impl Scope<'_> {
     /// Returns the revision at which to read: `revision`, or the current one if `revision` is 0 or less. Fails if that
-    /// revision is in the future, compacted, or in a gap. Tools can read the past of this store before a move, so this
-    /// ignores moved keys.
+    /// revision is in the future, compacted, or in a gap of all keys. The caller must check for moved keys.
     pub(crate) fn resolve(&self, revision: i64) -> Result<i64> {
         self.resolve_for(revision, None)
     }
 
-    /// Like [`Self::resolve`], for a client that may have its revision from the source of moved `keys`.
-    fn resolve_for(&self, revision: i64, keys: Option<KeyRange<'_>>) -> Result<i64> {
+    /// Like [`Self::resolve`], but also fails if one of the `keys` was moved here after that revision.
+    pub(crate) fn resolve_for(&self, revision: i64, keys: Option<KeyRange<'_>>) -> Result<i64> {
         if revision > self.revision {
             return Err(Error::FutureRev);
         }
@@ -202,6 +201,11 @@ impl Scope<'_> {
             return Err(Error::Compacted);
         }
         Ok(at)
+    }
+
+    /// Returns the revision before which a compaction or a move hides the history of a key, or 0.
+    pub(crate) fn history_start(&self, key: &[u8]) -> i64 {
+        self.compact_revision.max(self.gaps.moved_at(key))
     }
 }
 

@@ -90,10 +90,17 @@ impl View {
         // prefix that further keys can share.
         let (mut row, mut is_folder) = (KeySizes::default(), false);
         let first = std::cmp::max(&query.prefix[..], b"\0");
+        // Keys that were deleted before a move to their prefix. A row would show their names to the new owner.
+        let mut hidden = KeySizes::default();
         // The argument `since` of `visit` is 0, so that no key is skipped because of its age.
         let visited = self.scope().index.visit(KeyRange::From(first), 0, |key, history| {
             if !key.starts_with(&query.prefix) || is_cancelled() {
                 return ControlFlow::Break(());
+            }
+            let newest = history.newest();
+            if newest.is_tombstone() && newest.main() < self.gaps().moved_at(key) {
+                hidden.add(history);
+                return ControlFlow::Continue(());
             }
             if !is_folder || !key.starts_with(&row.name) {
                 let folder = folder(key, query);
@@ -108,6 +115,7 @@ impl View {
             return None;
         }
         rows.add(row);
+        rows.total.merge(&hidden);
         rows.sort_and_truncate();
         Some((rows.largest, KeySizes { name: query.prefix.to_vec(), ..rows.total }))
     }

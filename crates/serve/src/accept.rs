@@ -2,17 +2,17 @@
 //! each port.
 //!
 //! Each connection has a task, which passes it to [`Api`]. The task ends when the client
-//! disconnects, after an error, or when the server stops. In the last case, the task finishes the
-//! open requests first.
+//! disconnects, after an error, when the server stops, or when a full port closes the connection
+//! (`limits/permits.rs`). In the last two cases, the task finishes the open requests first.
 
 use crate::connection::{Api, Client};
-use crate::limits::{ConnectionPermits, FullPortWarning, NewestConnections};
+use crate::limits::{ConnectionPermits, NewestConnections};
 use net::{ACCEPT_PAUSE, Listener, boxed};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Serves a listener until `stopping` becomes true. While no permit is available, new connections
-/// wait to be accepted.
+/// Serves a listener until `stopping` becomes true. If no permit is available, a new connection
+/// waits while the client with the most connections loses some.
 pub async fn run(
     listener: Listener,
     permits: ConnectionPermits,
@@ -41,29 +41,29 @@ async fn serve(
     api: Api,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let (mut connections, mut warning) = (JoinSet::new(), FullPortWarning::default());
+    let mut connections = JoinSet::new();
     loop {
-        if permits.available() == 0 {
-            warning.log("new ones wait");
-        }
+        // Only an accepted connection is a reason to close another one. It uses a reserved descriptor while it waits.
         let next = async {
-            let permit = permits.acquire().await;
-            (listener.accept().await, permit)
+            let incoming = listener.accept().await?;
+            let permit = permits.acquire(incoming.remote_address()).await;
+            Ok::<_, std::io::Error>((incoming, permit))
         };
-        let (accepted, permit) = tokio::select! {
+        let accepted = tokio::select! {
             next = next => next,
             _ = stopping.wait_for(|stopping| *stopping) => break,
         };
         while connections.try_join_next().is_some() {}
-        let incoming = match accepted {
-            Ok(incoming) => incoming,
+        let (incoming, permit) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(error = go::error_text(&error), "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
-        let (api, mut stopping) = (api.clone(), stopping.clone());
+        let api = api.clone();
+        let mut stopping = permit.stopping();
         let task = connections.spawn(boxed(async move {
             let address = incoming.remote_address();
             let opened = tokio::select! {
@@ -82,6 +82,7 @@ async fn serve(
     }
     // Close the port first, so that new clients try another member instead of waiting in the backlog.
     drop(listener);
+    permits.stop_all();
     while connections.join_next().await.is_some() {}
 }
 

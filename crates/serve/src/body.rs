@@ -24,6 +24,8 @@ pub struct Body(Kind);
 enum Kind {
     /// The remaining bytes of a body in memory.
     Whole(Bytes),
+    /// The body of a request over HTTP/2.
+    Http2(http2::Body),
     /// A body of any other type, for example a stream.
     Other(UnsyncBoxBody<Bytes, BoxError>),
 }
@@ -46,9 +48,20 @@ impl Body {
         if let Some(same) = same.and_then(Option::take) {
             return same;
         }
+        let http2 = (&mut body as &mut dyn Any).downcast_mut::<Option<http2::Body>>();
+        if let Some(http2) = http2.and_then(Option::take) {
+            return Self(Kind::Http2(http2));
+        }
         body.map_or_else(Self::empty, |body| {
             Self(Kind::Other(body.map_err(Into::into).boxed_unsync()))
         })
+    }
+
+    /// See [`http2::Body::leave_connection_window`]. Has no effect on other bodies.
+    pub(crate) fn leave_connection_window(&self) {
+        if let Kind::Http2(body) = &self.0 {
+            body.leave_connection_window();
+        }
     }
 }
 
@@ -69,6 +82,7 @@ impl http_body::Body for Body {
         match &mut self.0 {
             Kind::Whole(bytes) if bytes.is_empty() => Poll::Ready(None),
             Kind::Whole(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
+            Kind::Http2(body) => Pin::new(body).poll_frame(context).map_err(BoxError::from),
             Kind::Other(body) => Pin::new(body).poll_frame(context),
         }
     }
@@ -76,6 +90,7 @@ impl http_body::Body for Body {
     fn is_end_stream(&self) -> bool {
         match &self.0 {
             Kind::Whole(bytes) => bytes.is_empty(),
+            Kind::Http2(body) => body.is_end_stream(),
             Kind::Other(body) => body.is_end_stream(),
         }
     }
@@ -83,6 +98,7 @@ impl http_body::Body for Body {
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
             Kind::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Kind::Http2(body) => body.size_hint(),
             Kind::Other(body) => body.size_hint(),
         }
     }

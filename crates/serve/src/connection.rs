@@ -24,6 +24,7 @@ use crate::grpc::OVERHEAD_BYTES;
 use crate::grpc::errors;
 use crate::grpc_service::GrpcService;
 use crate::http::Http;
+use crate::limits::{CLIENT_STOP_TIMEOUT, ConnectionPermit};
 use crate::metrics::RequestMetrics;
 use crate::overload::account::Account;
 use crate::responses::not_found;
@@ -41,7 +42,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use usage::Usage;
 
@@ -49,9 +50,6 @@ limits::limit! {
     /// Time in which a new client must send its first bytes, as in Go's server. An HTTP/2 client then has this time
     /// again to acknowledge the settings.
     const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(2);
-
-    /// Time in which the open requests of a connection may finish when the server stops. Then the connection is closed.
-    pub(crate) const CLIENT_STOP_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_millis(1);
 }
 
 /// The API that a port serves. Clones are cheap.
@@ -186,7 +184,7 @@ impl Api {
     /// (`limits.rs`). A connection that was upgraded to a WebSocket keeps the permit after this function has returned.
     pub(crate) async fn serve_with_permit(
         &self,
-        permit: Option<OwnedSemaphorePermit>,
+        permit: Option<ConnectionPermit>,
         stream: Stream,
         client: Client,
         mut stopping: watch::Receiver<bool>,
@@ -201,10 +199,9 @@ impl Api {
             )
             .with_account(Account::new(client.address.map(|address| address.ip()), name))
             .with_admission(Admission::new(self.audience.as_ref()))
-            .with_permit(permit)
             .with_draining(stopping.clone())
             .with_local_address(local);
-        let connection_state = Arc::new(connection_state);
+        let connection_state = connection_state.share_with_permit(permit);
         let (secure, certificate) = (client.secure, client.certificate);
         // Compat: a certificate without a common name identifies a user with an empty name. The client does not count
         // as unauthenticated.
@@ -212,6 +209,7 @@ impl Api {
         let credentials = Credentials { token: None, common_name };
         let caller = Caller {
             timeout: None,
+            repeat_until: None,
             connection: Arc::clone(&connection_state),
             credentials,
             needs_leader: false,

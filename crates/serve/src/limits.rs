@@ -4,11 +4,15 @@
 //!
 //! Source: etcd `embed/serve.go`, `embed/etcd.go: configureClientListeners`.
 
+mod eviction;
+mod permits;
+
+pub use permits::ConnectionPermits;
+pub(crate) use permits::{ConnectionPermit, PermittedConnection};
+
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 
@@ -19,7 +23,8 @@ const RESERVED_FILES: u64 = 150;
 const CLIENT_CONNECTIONS_MIN: u64 = 64;
 
 limits::limit! {
-
+    /// Time in which the open requests of a connection may finish when the server stops. Then the connection is closed.
+    pub(crate) const CLIENT_STOP_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_millis(1);
 
     /// Maximum number of connections on each port for metrics. They are counted separately from those of clients and of
     /// other ports, so that health checks succeed while no more clients can connect. Otherwise, Kubernetes would
@@ -37,43 +42,6 @@ pub fn raise_open_files() {
     if let Err(error) = raised {
         // Manual: like "cannot accept a connection".
         tracing::warn!(error = go::error_text(&error), "cannot raise the limit of open files");
-    }
-}
-
-/// Permits for the connections on several ports. Clones share them.
-#[derive(Debug, Clone)]
-pub struct ConnectionPermits(Arc<Semaphore>);
-
-impl ConnectionPermits {
-    /// Creates the permits for clients. Their number is the limit of open files, minus the descriptors for the member's
-    /// own files, its peers and its `metrics_ports` metrics ports (counted as one if there are none). However, clients
-    /// get at least half of the limit, and at least `CLIENT_CONNECTIONS_MIN` permits.
-    #[must_use]
-    pub fn for_open_files_limit(metrics_ports: usize) -> Self {
-        let connections_max = connections_max(peer::internal::open_files_max(), metrics_ports);
-        let connections_max = usize::try_from(connections_max).unwrap_or(usize::MAX);
-        Self(Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS))))
-    }
-
-    /// Creates the permits for a port that has [`NewestConnections`] instead.
-    pub(crate) fn unlimited() -> Self {
-        Self(Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)))
-    }
-
-    #[cfg(test)]
-    pub(crate) fn with_limit(connections_max: usize) -> Self {
-        Self(Arc::new(Semaphore::new(connections_max)))
-    }
-
-    /// Returns the number of available permits.
-    pub(crate) fn available(&self) -> usize {
-        self.0.available_permits()
-    }
-
-    /// Waits for the permit for one connection. Dropping it releases it.
-    pub(crate) async fn acquire(&self) -> OwnedSemaphorePermit {
-        let permits = Arc::clone(&self.0);
-        permits.acquire_owned().await.expect("the semaphore is never closed")
     }
 }
 
@@ -111,11 +79,11 @@ impl NewestConnections {
 }
 
 /// The time of a port's last warning.
-#[derive(Default)]
-pub(crate) struct FullPortWarning(Option<Instant>);
+#[derive(Debug, Default)]
+struct FullPortWarning(Option<Instant>);
 
 impl FullPortWarning {
-    pub(crate) fn log(&mut self, effect: &str) {
+    fn log(&mut self, effect: &str) {
         if self.0.is_none_or(|logged| logged.elapsed() >= WARNING_PERIOD) {
             self.0 = Some(Instant::now());
             // Manual (clients): A client or a monitor does not close its connections. `effect` says whether new ones still
@@ -124,6 +92,11 @@ impl FullPortWarning {
             tracing::warn!(effect, "a port has too many connections");
         }
     }
+}
+
+/// Returns the maximum number of client connections of this process, with one port for metrics.
+pub(crate) fn client_connections_max() -> u64 {
+    connections_max(peer::internal::open_files_max(), 1)
 }
 
 /// Returns the maximum number of client connections for a process that can open `files` files.

@@ -382,6 +382,9 @@ impl Member {
         }
         self.server.stop().await;
         join([&mut self.client_ports, &mut in_process, &mut self.tasks]).await;
+        if let Some(grpc) = self.apis.grpc.grpc_service() {
+            grpc.resources.refusals.flush();
+        }
         if let Some(span_exporter) = self.span_exporter {
             span_exporter.end().await;
         }

@@ -9,7 +9,7 @@ use server::Error;
 pub(crate) enum Cause {
     Permission,
     Size,
-    /// The quota, a rule of the operator, or overload.
+    /// The quota, a rule or a freeze of the operator, or overload.
     Limit,
     Lease,
 }
@@ -34,6 +34,8 @@ impl Cause {
                 Self::Size
             }
             Code::ResourceExhausted => Self::Limit,
+            // Only the errors of rules and freezes have details.
+            _ if !status.details.is_empty() => Self::Limit,
             _ if is_any(&[UserEmpty, AuthOldRevision]) => Self::Permission,
             _ if is_any(&[RequestTooLarge, TooManyOps]) => Self::Size,
             _ if is_any(&[TooManyRequests]) => Self::Limit,

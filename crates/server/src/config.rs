@@ -264,6 +264,8 @@ pub struct StoreConfig {
     pub quota_bytes: Option<u64>,
     /// Whether the member compacts the older half of the history when its store is nearly full.
     pub compact_near_quota: bool,
+    /// Like `compact_near_quota`, but only while the cluster has tenants. Set both to false to turn it off.
+    pub compact_near_quota_with_tenants: bool,
     /// Number of revisions that a compaction processes in one step.
     pub compaction_batch: usize,
     /// Interval at which a compaction runs its next steps.
@@ -285,6 +287,7 @@ impl Default for StoreConfig {
         Self {
             quota_bytes: Some(2 << 30),
             compact_near_quota: false,
+            compact_near_quota_with_tenants: true,
             compaction_batch: 1000,
             compaction_pause: Duration::from_millis(10),
             auto_compaction: None,

@@ -9,6 +9,7 @@ pub(crate) mod due_raise;
 mod history;
 pub(crate) mod ids;
 pub(crate) mod lease_audit;
+pub(crate) mod lease_owners;
 pub(crate) mod log_file;
 pub(crate) mod permitted_promotions;
 pub(crate) mod rejected_requests;
@@ -39,6 +40,7 @@ use history::History;
 use ids::IdGenerator;
 use lease::Expiry;
 use lease_audit::LeaseAudit;
+use lease_owners::LeaseOwners;
 use lineage::Guard;
 use log_file::LogFile;
 use member::Cluster;
@@ -88,6 +90,7 @@ pub(crate) struct Shared {
     pub removal: Removal,
     /// The keys and creators of revoked leases, for an audit log.
     pub lease_audit: Arc<LeaseAudit>,
+    pub lease_owners: RwLock<LeaseOwners>,
     pub users: Users,
     pub times: Times,
     pub v2_keys: V2Keys,
@@ -296,6 +299,7 @@ impl Shared {
             compacted: watch::Sender::new(compacted),
             expiry: Mutex::new(expiry),
             lease_audit: Arc::default(),
+            lease_owners: LeaseOwners::of(machine.lessor()).into(),
             changes: Changes::default(),
             learner: AtomicBool::new(
                 machine.cluster().member(id).is_some_and(|own| own.is_learner),

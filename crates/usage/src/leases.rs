@@ -1,5 +1,5 @@
-//! The leases that a connection has recently granted or renewed. The store has no owner of a lease, so only these show
-//! which client holds a lock.
+//! The leases that a connection has recently granted or renewed. The store knows at most the tenant of a
+//! lease, so only these show which client holds a lock.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicUsize};

@@ -26,6 +26,7 @@ pub mod rule;
 pub mod storage;
 mod table;
 mod tables;
+pub mod tenant;
 pub mod top;
 mod usage;
 

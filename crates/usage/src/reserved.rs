@@ -17,6 +17,8 @@ pub const MOVES: &str = "__quorate/moves/";
 
 /// The start of the keys that describe a tenant. Its name follows.
 pub const TENANTS: &str = "__quorate/tenants/";
+/// The exclusive end of those keys.
+pub const TENANTS_END: &str = "__quorate/tenants0";
 
 /// Returns true if a key is reserved.
 #[inline]
@@ -31,11 +33,18 @@ pub fn contains(key: &[u8], range_end: &[u8]) -> bool {
     is_key(key) && range_end != [0] && range_end <= KEYS_END.as_bytes()
 }
 
-/// Returns true for the key of a rule or a freeze, which the members enforce.
+/// Returns true if a command for the keys with `prefix` must not change `key`: the key is reserved, and the prefix is not.
+#[must_use]
+pub fn is_protected_from(key: &[u8], prefix: &[u8]) -> bool {
+    is_key(key) && !is_key(prefix)
+}
+
+/// Returns true for the key of a rule, a freeze or a tenant, which the members enforce.
 #[inline]
 #[must_use]
 pub fn is_enforced(key: &[u8]) -> bool {
-    is_key(key) && (rule::is_key(key) || key.starts_with(FREEZES.as_bytes()))
+    let is_in = |folder: &str| key.starts_with(folder.as_bytes());
+    is_key(key) && (rule::is_key(key) || is_in(FREEZES) || is_in(TENANTS))
 }
 
 /// Returns true for a key that is only valid in its own store, so that a copy of the keys must omit it.

@@ -8,6 +8,7 @@
 
 use bytesize::ByteSize;
 use ipnet::IpNet;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 /// The start of the range with all rules.
@@ -31,11 +32,20 @@ pub fn is_key(key: &[u8]) -> bool {
     key.starts_with(KEYS_START.as_bytes())
 }
 
+/// Returns the words of `rule` and `changes`, sorted by name. Of two words for one limit, that in `changes` remains.
+#[must_use]
+pub fn amended(rule: &str, changes: &str) -> String {
+    let words = rule.split_whitespace().chain(changes.split_whitespace());
+    let by_name = BTreeMap::from_iter(words.map(|word| (word.split('=').next(), word)));
+    Vec::from_iter(by_name.into_values()).join(" ")
+}
+
 /// The keys or the clients to which a rule applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs, reason = "named as in the command")]
 pub enum Target {
     Prefix(String),
+    Tenant(String),
     User(String),
     Certificate(String),
     Address(IpAddr),
@@ -52,6 +62,7 @@ impl Target {
             // An unset variable in a script must not limit everybody.
             _ if name.is_empty() => Err(format!("the {kind} is empty: name one")),
             "prefix" => Ok(Self::Prefix(name.to_owned())),
+            "tenant" => Ok(Self::Tenant(name.to_owned())),
             "user" => Ok(Self::User(name.to_owned())),
             "certificate" => Ok(Self::Certificate(name.to_owned())),
             "address" => Self::parse_address(name).ok_or_else(|| {
@@ -59,9 +70,9 @@ impl Target {
                     "invalid address {name:?}: use an IP address, or a subnet such as 10.0.0.0/24"
                 )
             }),
-            _ => {
-                Err(format!("unknown target {kind:?}: choose prefix, user, certificate or address"))
-            }
+            _ => Err(format!(
+                "unknown target {kind:?}: choose prefix, tenant, user, certificate or address"
+            )),
         }
     }
 
@@ -80,6 +91,7 @@ impl Target {
     pub fn words(&self) -> [String; 2] {
         let (kind, name) = match self {
             Self::Prefix(prefix) => ("prefix", prefix.clone()),
+            Self::Tenant(name) => ("tenant", name.clone()),
             Self::User(name) => ("user", name.clone()),
             Self::Certificate(name) => ("certificate", name.clone()),
             Self::Address(address) => ("address", address.to_string()),

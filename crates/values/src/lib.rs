@@ -9,5 +9,5 @@ mod yaml;
 pub use kubernetes::{
     Decoder, encryption_key, is_bound_to_its_key, is_secret, is_terminating, parse,
 };
-pub use stored_form::binary_form;
+pub use stored_form::{binary_form, plain_len};
 pub use yaml::{is_unprintable, to_yaml};

@@ -28,6 +28,16 @@ pub fn binary_form(value: &[u8]) -> Option<&'static str> {
     forms.into_iter().find(|(start, _)| value.starts_with(start)).map(|(_, name)| name)
 }
 
+/// Returns the length that a value can have after its decompression, without decompressing it.
+#[must_use]
+pub fn plain_len(value: &[u8]) -> usize {
+    let announced = || {
+        let (_, mut data) = value.strip_prefix(COMPRESSED)?.split_first_chunk::<5>()?;
+        usize::try_from(decode_varint(&mut data).ok()?.min(PLAIN_BYTES_MAX)).ok()
+    };
+    announced().unwrap_or(0).max(value.len())
+}
+
 /// Returns the content of a compressed value.
 pub(super) fn decompress(value: &[u8]) -> Option<Vec<u8>> {
     let ([algorithm, ..], mut data) = value.strip_prefix(COMPRESSED)?.split_first_chunk::<5>()?;

@@ -14,6 +14,9 @@
 //! | an origin without a port in `--cors`, as browsers send it | is invalid | means the default port |
 //! | a request to the peer port with `Origin` or `Accept-Language` | is executed | gets status 403 |
 //!
+//! A denied request has no entry in Quorate's log, so that it cannot fill the disks. After one, the log indexes in a
+//! status are counted from that status on.
+//!
 //! Quorate also ends a watch about a second after its user has lost the permission, while etcd keeps sending the values.
 //! The result would depend on time, so the comparisons use `--auth-recheck-watches=false`.
 

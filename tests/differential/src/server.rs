@@ -39,7 +39,7 @@ pub(crate) enum StepResult {
     Lost(String),
 }
 
-/// The ids of a server, with its term and log index at the time of connection.
+/// The ids of a server, with its term at the time of connection, and the log index from which its entries are counted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Identity {
     cluster: u64,
@@ -54,7 +54,13 @@ pub(crate) struct Server {
     session: Session,
     identity: Identity,
     streams: BTreeMap<u8, Stream>,
+    /// Whether a request may have been denied since the last status. Only etcd gives such a request an entry.
+    may_lack_entries: bool,
 }
+
+/// Parts of the errors that a denied request can have. An alarm takes precedence over the permissions.
+const DENIALS: [&str; 5] =
+    ["permission denied", "user name", "auth store is old", "space exceeded", "corrupt cluster"];
 
 impl Server {
     /// Connects to a server. Also returns the revision of its store.
@@ -69,7 +75,10 @@ impl Server {
             term: header.raft_term,
             index: status.raft_index,
         };
-        (Self { session, identity, streams: BTreeMap::new() }, header.revision)
+        (
+            Self { session, identity, streams: BTreeMap::new(), may_lack_entries: false },
+            header.revision,
+        )
     }
 
     /// Runs a step. `revision` is the current revision of the store.
@@ -85,11 +94,20 @@ impl Server {
         match step {
             Step::Unary(request) => match request.send(self.session.user_channel()).await {
                 Ok(mut response) => {
+                    if let Response::Status(status) = &response
+                        && std::mem::take(&mut self.may_lack_entries)
+                    {
+                        self.identity.index = status.raft_index;
+                    }
                     self.identity.replace_ids(&mut response);
                     mask(&mut response);
                     StepResult::Unary(Box::new(response))
                 }
-                Err(status) => rejected(&status),
+                Err(status) => {
+                    self.may_lack_entries |=
+                        DENIALS.iter().any(|text| status.message().contains(text));
+                    rejected(&status)
+                }
             },
             Step::RangeStream(request) => self.range_stream(request).await,
             Step::KeepAlive(request) => self.renew_once(request).await,

@@ -175,6 +175,8 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
         },
         store: StoreConfig {
             compact_near_quota: raw.is_on(Flag::CompactNearQuota),
+            compact_near_quota_with_tenants: raw.is_on(Flag::CompactNearQuota)
+                || !raw.has(Flag::CompactNearQuota),
             quota_bytes: quota(raw),
             compaction_batch: convert(
                 Flag::CompactionBatchLimit,

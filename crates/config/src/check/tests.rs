@@ -209,6 +209,7 @@ fn all_flags_are_applied() {
         (c.requests.memory_budget, c.requests.watch_bytes_min) = (1 << 30, 0)
     });
     sets("--compact-near-quota", &|c| c.store.compact_near_quota = true);
+    sets("--compact-near-quota=false", &|c| c.store.compact_near_quota_with_tenants = false);
     sets("--repair=off", &|c| c.repair = server::RepairMode::Off);
     sets("--force-new-cluster", &|c| c.bootstrap.force_new_cluster = true);
     sets("--initial-cluster-token=t", &|c| c.bootstrap.initial_cluster_token = "t".into());

@@ -9,6 +9,16 @@ const VALUES_MAX: usize = 100;
 /// The same if the response has their texts. The page shows one value, or compares two.
 const DECODED_VALUES_MAX: usize = 2;
 
+/// The memory for each byte of an object that consists of short fields, while it is parsed.
+const PARSED_FACTOR: usize = 32;
+
+/// Returns an upper estimate of the bytes that [`describe`] needs. It parses one value at a time.
+pub(super) fn memory_bytes(request: &Value) -> usize {
+    let values = request["values"].as_array().into_iter().flatten();
+    let lengths = values.flat_map(bytes_of).map(|value| values::plain_len(&value));
+    PARSED_FACTOR * lengths.max().unwrap_or(0)
+}
+
 /// Returns a description of each of the `values`. Equal hidden values have the same number in all texts of a response.
 pub(super) fn describe(request: &Value) -> Result<Value, String> {
     let values = request["values"].as_array().ok_or("values: specify a list")?;

@@ -45,22 +45,43 @@ pub trait Cluster {
 /// The name of a member, and its response if it has sent one.
 pub type MemberActivity = (String, Option<ActivityResponse>);
 
-/// Responds to the call whose path has `name` after [`PATH`].
+/// Returns the bytes of memory that [`respond`] needs, including `body`. Where only an upper estimate is known, the result
+/// is at most `estimate_max`.
+#[must_use]
+pub fn memory_bytes(name: &str, body: &[u8], estimate_max: usize) -> usize {
+    // The strings of a request are in its text, in the parsed JSON, and decoded.
+    let request_bytes = 3 * body.len();
+    match name {
+        "read-file" => import::memory_bytes(body),
+        "describe" => {
+            let values_bytes = parse(body).map_or(0, |request| describe::memory_bytes(&request));
+            (request_bytes + values_bytes).min(estimate_max).max(request_bytes)
+        }
+        _ => request_bytes,
+    }
+}
+
+/// Responds to the call whose path has `name` after [`PATH`]. Returns JSON.
 ///
 /// # Errors
 /// Those of `cluster`, and an invalid request.
-pub async fn respond<C: Cluster>(cluster: &C, name: &str, body: &[u8]) -> Result<Value, C::Error> {
-    let request = || {
-        serde_json::from_slice::<Value>(body)
-            .map_err(|error| C::invalid(format!("the request is not valid JSON: {error}")))
-    };
-    match name {
+pub async fn respond<C: Cluster>(cluster: &C, name: &str, body: &[u8]) -> Result<String, C::Error> {
+    let request = || parse(body).map_err(C::invalid);
+    let response = match name {
         "activity" => load::activity(cluster, &request()?).await,
         "storage" => load::storage(cluster, &request()?).await,
         "describe" => C::run_blocking(|| describe::describe(&request()?).map_err(C::invalid)),
-        "read-file" => C::run_blocking(|| import::read_file(body).map_err(C::invalid)),
+        "read-file" => return C::run_blocking(|| import::read_file(body).map_err(C::invalid)),
         _ => Err(C::invalid(format!("the console has no call {name:?}"))),
+    };
+    response.map(|response| response.to_string())
+}
+
+fn parse(body: &[u8]) -> Result<Value, String> {
+    if !values::import::has_few_values(body) {
+        return Err("the request has too many fields".to_owned());
     }
+    serde_json::from_slice(body).map_err(|error| format!("the request is not valid JSON: {error}"))
 }
 
 /// Decodes a field with base64. A missing one is empty.

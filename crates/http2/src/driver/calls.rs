@@ -130,38 +130,42 @@ where
             Some(Call::Fast(fast)) => fast,
             Some(Call::Service(call)) => {
                 let is_discarded = !call.push(&data, end);
+                let has_left_connection_window = call.has_left_connection_window;
+                if has_left_connection_window {
+                    self.connection.consume_connection_window(key, len);
+                }
                 if is_discarded {
-                    self.connection.consume(key, len);
+                    self.consume(key, len);
                 }
                 return;
             }
             _ => unreachable!("each open stream has a call"),
         };
         let (mut error, max) = (None, self.options.message_bytes_max);
-        let was_announced = fast.message_reader.announced_len() > 0;
+        let mut was_announced = fast.message_reader.announced_len() > 0;
         // An ended call accepts no messages, and a unary call accepts only one.
         while error.is_none() && fast.code.is_none() && !(fast.is_unary && fast.has_message) {
             match fast.message_reader.next_message(&mut data, fast.compressed, max) {
                 Ok(None) => break,
                 Ok(Some(message)) => {
                     fast.has_message = true;
+                    was_announced = false;
                     self.handler.message(&mut fast.call, message);
                 }
-                Err(status) => {
-                    self.handler.message_rejected(&mut fast.call, &status);
-                    error = Some(status);
-                }
+                Err(status) => error = Some(status),
             }
         }
-        let announced = if fast.is_unary && error.is_none() && !was_announced {
-            fast.message_reader.announced_len()
-        } else {
-            0
-        };
-        let is_large = announced > self.options.stream_window as usize;
-        if is_large {
-            self.handler.large_message_started(&mut fast.call, announced);
+        let announced = if was_announced { 0 } else { fast.message_reader.announced_len() };
+        if announced > 0 && error.is_none() {
+            error = self.handler.message_started(&mut fast.call, announced).err();
         }
+        if let Some(status) = &error {
+            self.handler.message_rejected(&mut fast.call, status);
+            fast.message_reader = MessageReader::default();
+        }
+        // A window never shrinks, so that of a stream with further messages must keep its size.
+        let is_large =
+            announced > self.options.stream_window as usize && fast.is_unary && error.is_none();
         let is_paused = fast.state.is_paused();
         if is_paused {
             if fast.withheld == 0 && len > 0 {

@@ -38,7 +38,8 @@ where
             let accepts_data = self.connection.is_open(key);
             match entry {
                 // Bytes of the request were consumed, so flow control can allow the client to send more.
-                OutboxEntry::Consumed(bytes) => self.connection.consume(key, bytes),
+                OutboxEntry::Consumed(bytes) => self.consume(key, bytes),
+                OutboxEntry::LeaveConnectionWindow => self.leave_connection_window(key),
                 OutboxEntry::Reset(reason) => self.connection.reset(key, reason),
                 _ if !accepts_data => {}
                 OutboxEntry::Message { message, len } => self.send_message(key, message, len),

@@ -54,6 +54,8 @@ pub(super) struct ServiceCall<M> {
     pub(super) state: Arc<CallState<M>>,
     /// The request has a deadline in the driver's `deadlines` that has not expired yet.
     pub(super) has_deadline: bool,
+    /// See [`Body::leave_connection_window`].
+    pub(super) has_left_connection_window: bool,
 }
 
 impl<M> ServiceCall<M> {
@@ -122,10 +124,36 @@ where
         let responder = Responder::new(Arc::clone(&state));
         let has_deadline = self.set_deadline(key, timeout).is_some();
         let stream_data = self.connection.stream_data(key).expect("the stream was just opened");
-        *stream_data = Call::Service(ServiceCall { body_queue, state, has_deadline });
+        *stream_data = Call::Service(ServiceCall {
+            body_queue,
+            state,
+            has_deadline,
+            has_left_connection_window: false,
+        });
         let omit_body = request.method() == Method::HEAD;
         let response = self.service.call(request.map(|()| body));
         self.tasks.spawn(respond(response, responder, omit_body));
+    }
+
+    /// Reopens the windows for `len` bytes of a body that were read or dropped.
+    pub(super) fn consume(&mut self, key: Key, len: usize) {
+        let call = self.connection.stream(key).map(|stream| &stream.driver_state);
+        if matches!(call, Some(Call::Service(call)) if call.has_left_connection_window) {
+            self.connection.reopen_stream_window(key, len);
+        } else {
+            self.connection.consume(key, len);
+        }
+    }
+
+    /// See [`Body::leave_connection_window`].
+    pub(super) fn leave_connection_window(&mut self, key: Key) {
+        let Some(Call::Service(call)) = self.connection.stream_data(key) else { return };
+        call.has_left_connection_window = true;
+
+        // The service has memory only for a window of the usual size.
+        self.connection.narrow_windows();
+        let unconsumed = self.connection.stream(key).map_or(0, |stream| stream.unconsumed);
+        self.connection.consume_connection_window(key, unconsumed);
     }
 }
 

@@ -72,6 +72,40 @@ async fn a_service_that_keeps_a_part_of_a_body_does_not_keep_the_read_buffer() {
 }
 
 #[tokio::test]
+async fn unread_bodies_that_have_left_the_connection_window_do_not_block_other_calls() {
+    let (sender, mut bodies) = mpsc::channel(1);
+    let service = move |request: Request<Body>| {
+        sender.try_send(request.into_body()).expect("the test has taken the previous body");
+        std::future::pending::<Response<Full<Bytes>>>()
+    };
+    let options = Options { stream_window: 65_535, connection_window: 100_000, ..<_>::default() };
+    let mut client = Client::connect_to(options, service).handshake().await;
+    let part = [0; 16_000];
+
+    // The bodies have twice the size of the window. The server would end the connection if they exceeded it.
+    let mut unread = Vec::new();
+    for id in [1, 5, 9, 13, 17, 21] {
+        client.send(&frame(HEADERS, END_HEADERS, id, &request("POST"))).await;
+        client.send(&frame(DATA, 0, id, &part)).await;
+        let body = bodies.recv().await.expect("the service has the request");
+        body.leave_connection_window();
+        unread.push(body);
+
+        client.call(id + 2, "/t.T/Echo", &message(b"small")).await;
+        assert_eq!(data(&client.response(id + 2).await), message(b"small"));
+        client.send(&frame(DATA, 0, id, &part)).await;
+    }
+
+    // The window of a stream reopens only when the service reads.
+    client.send(&frame(DATA, 0, 1, &part)).await;
+    for _ in 0..3 {
+        unread[0].frame().await.expect("a part").expect("no error");
+    }
+    let update = client.wait_for(|frame| frame.kind == WINDOW_UPDATE && frame.id != 0).await;
+    assert_eq!((update.id, update.number(0)), (1, 48_000));
+}
+
+#[tokio::test]
 async fn the_service_receives_the_length_and_the_trailers_of_a_request() {
     let service = |request: Request<Body>| async move {
         let body = request.into_body();

@@ -1,6 +1,6 @@
 //! Tests of leases and their keys, in memory and as stored.
 //!
-//! The calls are `grant(store, lease_id, ttl, min_ttl)` and `Lessor::load(buckets, min_ttl, keys)`. The minimum time to
+//! The calls are `grant(store, lease_id, ttl, min_ttl, owner)` and `Lessor::load(buckets, min_ttl, keys)`. The minimum time to
 //! live, `min_ttl`, is usually 2 here. All times are in seconds. Lease id 0 means no lease.
 
 use super::*;
@@ -25,13 +25,13 @@ fn load(store: &Store, keys: &[(&'static str, i64)]) -> (Lessor, Vec<(Bytes, i64
 fn grants_are_checked_and_stored_like_in_etcd() {
     let mut store = opened().store;
     let mut lessor = Lessor::default();
-    assert_eq!(lessor.grant(&mut store, 0, MAX_TTL + 1, 2), Err(Error::NotFound));
-    assert_eq!(lessor.grant(&mut store, 7, MAX_TTL + 1, 2), Err(Error::TtlTooLarge));
-    assert_eq!(lessor.grant(&mut store, 7, MAX_TTL, 2), Ok(MAX_TTL));
-    assert_eq!(lessor.grant(&mut store, 7, 5, 2), Err(Error::Exists));
-    assert_eq!(lessor.grant(&mut store, 7, MAX_TTL + 1, 2), Err(Error::TtlTooLarge));
-    assert_eq!(lessor.grant(&mut store, -1, i64::MIN, 2), Ok(2));
-    assert_eq!(lessor.grant(&mut store, 8, 300, 2), Ok(300));
+    assert_eq!(lessor.grant(&mut store, 0, MAX_TTL + 1, 2, None), Err(Error::NotFound));
+    assert_eq!(lessor.grant(&mut store, 7, MAX_TTL + 1, 2, None), Err(Error::TtlTooLarge));
+    assert_eq!(lessor.grant(&mut store, 7, MAX_TTL, 2, None), Ok(MAX_TTL));
+    assert_eq!(lessor.grant(&mut store, 7, 5, 2, None), Err(Error::Exists));
+    assert_eq!(lessor.grant(&mut store, 7, MAX_TTL + 1, 2, None), Err(Error::TtlTooLarge));
+    assert_eq!(lessor.grant(&mut store, -1, i64::MIN, 2, None), Ok(2));
+    assert_eq!(lessor.grant(&mut store, 8, 300, 2, None), Ok(300));
     let stored: Vec<_> = store.buckets().bucket(Bucket::Lease).iter().collect();
     // Negative ids are last, because the key contains the id's bit pattern.
     let keys: Vec<_> = stored.iter().map(|(key, _)| key.as_ref()).collect();
@@ -45,7 +45,7 @@ fn a_key_is_attached_only_to_the_lease_of_its_last_put() {
     let mut store = opened().store;
     let mut lessor = Lessor::default();
     for id in [1, 2] {
-        lessor.grant(&mut store, id, 10, 2).unwrap();
+        lessor.grant(&mut store, id, 10, 2, None).unwrap();
     }
     let keys = |lessor: &Lessor, id| -> Vec<String> {
         lessor.keys(id).unwrap().map(|key| String::from_utf8_lossy(key).into_owned()).collect()
@@ -72,7 +72,7 @@ fn a_key_is_attached_only_to_the_lease_of_its_last_put() {
 fn a_revocation_returns_the_keys_in_byte_order() {
     let mut store = opened().store;
     let mut lessor = Lessor::default();
-    lessor.grant(&mut store, 9, 10, 2).unwrap();
+    lessor.grant(&mut store, 9, 10, 2, None).unwrap();
     for key in [&b"\xff"[..], b"a", b"", b"a\0", b"B"] {
         lessor.attach(key, 9);
     }
@@ -88,7 +88,7 @@ fn a_revocation_returns_the_keys_in_byte_order() {
 fn checkpoints_are_stored_only_on_request() {
     let mut store = opened().store;
     let mut lessor = Lessor::default();
-    lessor.grant(&mut store, 1, 1000, 2).unwrap();
+    lessor.grant(&mut store, 1, 1000, 2, None).unwrap();
     // The arguments are the id, the remaining time, and whether to store it. Lease 2 does not exist, and is ignored.
     lessor.checkpoint(&mut store, 1, 700, false);
     lessor.checkpoint(&mut store, 2, 700, true);
@@ -103,7 +103,7 @@ fn checkpoints_are_stored_only_on_request() {
 fn stored_leases_are_loaded_and_checked() {
     let mut store = opened().store;
     let mut lessor = Lessor::default();
-    lessor.grant(&mut store, 5, 1, 1).unwrap();
+    lessor.grant(&mut store, 5, 1, 1, None).unwrap();
     let (loaded, orphans) = load(&store, &[("z", 5), ("y", 5), ("lost", 6)]);
     assert_eq!(loaded.get(5).unwrap().ttl, 2, "the TTL is raised to the minimum");
     assert_eq!(loaded.keys(5).unwrap().collect::<Vec<_>>(), ["y", "z"]);
@@ -161,7 +161,7 @@ proptest! {
         let mut keys: BTreeMap<u8, i64> = BTreeMap::new();
         for op in ops {
             match op {
-                Op::Grant(id, ttl) => _ = lessor.grant(&mut store, id, ttl, 2),
+                Op::Grant(id, ttl) => _ = lessor.grant(&mut store, id, ttl, 2, None),
                 Op::Revoke(id) => {
                     for key in lessor.revoke(&mut store, id).unwrap_or_default() {
                         prop_assert_eq!(keys.remove(&key[0]), Some(id));

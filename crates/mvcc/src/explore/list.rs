@@ -54,7 +54,8 @@ impl View {
         ranges: &KeyRanges,
         limits: PageLimits,
     ) -> Result<Page<ListEntry>> {
-        let selection = Selection::new(self, ranges, query.revision, query.with_deleted)?;
+        let selection =
+            Selection::new(self, ranges, &query.prefix, query.revision, query.with_deleted)?;
         let prefix = &query.prefix;
         let (mut page, mut from, end) = (Page::new(), query.first_key(), prefix_end(prefix));
         loop {

@@ -12,15 +12,15 @@ mod search;
 
 pub use list::{ListEntry, ListQuery};
 pub use ranges::KeyRanges;
-pub use restoration::{Restoration, RestoredKey};
+pub use restoration::{KeyFilter, Restoration, RestoredKey};
 pub use revisions::PastRevision;
 pub use search::{SearchQuery, SearchStep, SearchText};
 
-use crate::Result;
-use crate::index::{Index, Item};
-use crate::range::key_value;
+use crate::index::Item;
+use crate::range::{Scope, key_value};
 use crate::read::Read as _;
 use crate::view::View;
+use crate::{Error, Result};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
@@ -121,26 +121,30 @@ fn value_bytes(key: &[u8], item: &Item) -> u64 {
 
 /// The keys that a request includes: those that are in `ranges` and exist at revision `at`.
 struct Selection<'a> {
-    index: &'a Index,
+    scope: Scope<'a>,
     ranges: &'a KeyRanges,
     /// The revision to read.
     at: i64,
-    compact_revision: i64,
-    /// Whether to also include keys that were deleted between `compact_revision` and `at`, both inclusive.
+    /// Whether to also include keys that were deleted between the start of their history and `at`, both inclusive.
     with_deleted: bool,
 }
 
 impl<'a> Selection<'a> {
-    /// Selects keys at `revision`; 0 or less means the current one.
+    /// Selects keys at `revision`; 0 or less means the current one. The caller visits only keys with `prefix`.
     fn new(
         view: &'a View,
         ranges: &'a KeyRanges,
+        prefix: &[u8],
         revision: i64,
         with_deleted: bool,
     ) -> Result<Self> {
         let scope = view.scope();
-        let (index, compact_revision) = (scope.index, scope.compact_revision);
-        Ok(Self { index, ranges, at: scope.resolve(revision)?, compact_revision, with_deleted })
+        let at = scope.resolve(revision)?;
+        let end = prefix_end(prefix);
+        if ranges.within(prefix, end.as_deref()).any(|keys| scope.gaps.hide(at, Some(keys))) {
+            return Err(Error::Compacted);
+        }
+        Ok(Self { scope, ranges, at, with_deleted })
     }
 
     /// Passes the selected keys from `from` to `end` (exclusive; `None` for no end) to `take` in order, until `take`
@@ -154,7 +158,7 @@ impl<'a> Selection<'a> {
         self.visit_unless(from, end, |_, _| false, take)
     }
 
-    /// Like [`Selection::visit`], but `skip` can return true to skip a whole leaf of the index. [`Index::visit_live`]
+    /// Like [`Selection::visit`], but `skip` can return true to skip a whole leaf of the index. [`crate::index::Index::visit_live`]
     /// describes its arguments. `skip` is not called if deleted keys are included.
     fn visit_unless(
         &self,
@@ -166,14 +170,15 @@ impl<'a> Selection<'a> {
         // A restore raises the revision with a record of the empty key, which no client can read.
         self.ranges.within(from.max(b"\0"), end).try_for_each(|range| {
             if !self.with_deleted {
-                return self.index.visit_live(range, self.at, &mut skip, &mut take);
+                return self.scope.index.visit_live(range, self.at, &mut skip, &mut take);
             }
             // The second argument lets the index skip keys that have not changed since a revision. 0 visits all keys.
-            self.index.visit(range, 0, |key, history| {
+            self.scope.index.visit(range, 0, |key, history| {
                 // A compaction removes the deletions before its revision, one key after another. Hide all of them, so
                 // that the result does not depend on how far a running compaction has progressed.
-                let is_retained =
-                    |item: &&Item| !item.is_tombstone() || item.main() >= self.compact_revision;
+                let is_retained = |item: &&Item| {
+                    !item.is_tombstone() || item.main() >= self.scope.history_start(key)
+                };
                 match history.floor(self.at).filter(is_retained) {
                     Some(item) => take(key, item),
                     None => ControlFlow::Continue(()),
@@ -184,7 +189,8 @@ impl<'a> Selection<'a> {
 
     /// Returns the number of live keys from `from` to `end` (exclusive).
     fn count(&self, from: &[u8], end: &[u8]) -> i64 {
-        self.ranges.within(from, Some(end)).map(|range| self.index.count(range, self.at)).sum()
+        let ranges = self.ranges.within(from, Some(end));
+        ranges.map(|range| self.scope.index.count(range, self.at)).sum()
     }
 }
 

@@ -27,6 +27,7 @@ pub struct Restoration {
     view: View,
     key: Bytes,
     range_end: Bytes,
+    is_selected: KeyFilter,
     /// The revision to restore.
     revision: i64,
     /// The key at which the search for deletions continues, or `None` after the last one.
@@ -39,6 +40,9 @@ pub struct Restoration {
     /// Index in `old_records` of the first record of the next part.
     next_record: usize,
 }
+
+/// Returns false for the keys of a range that a restoration leaves as they are.
+pub type KeyFilter = fn(&[u8]) -> bool;
 
 /// A key to be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,10 +86,12 @@ impl View {
         key: &Bytes,
         range_end: &Bytes,
         revision: i64,
+        is_selected: KeyFilter,
     ) -> Result<Restoration> {
-        let revision = self.scope().resolve(revision)?;
+        let range = KeyRange::new(key, range_end);
+        let revision = self.scope().resolve_for(revision, Some(range))?;
         let mut old_items = Vec::new();
-        self.visit_changed(KeyRange::new(key, range_end), revision, |_, old, present| {
+        self.visit_changed(range, revision, is_selected, |_, old, present| {
             let is_deleted = present.is_none();
             old_items.extend(old.map(|old| (old.create_revision(), old.location(), is_deleted)));
             ControlFlow::Continue(())
@@ -102,19 +108,25 @@ impl View {
             next_deletion: Some(key.clone()),
             is_deleted,
             range_end: range_end.clone(),
+            is_selected,
             revision,
             old_records,
             next_record: 0,
         })
     }
 
-    /// Returns the first key in the range that was put or deleted after `revision`, if there is one.
+    /// Returns the first selected key in the range that was put or deleted after `revision`, if there is one.
     #[must_use]
-    pub fn changed_after(&self, range: KeyRange<'_>, revision: i64) -> Option<Bytes> {
+    pub fn changed_after(
+        &self,
+        range: KeyRange<'_>,
+        revision: i64,
+        is_selected: KeyFilter,
+    ) -> Option<Bytes> {
         let mut changed = None;
         // `visit` skips the subtrees without a change at `revision + 1` or later, but can still pass unchanged keys.
         let _ = self.scope().index.visit(range, revision + 1, |key, history| {
-            if history.newest().main() <= revision {
+            if history.newest().main() <= revision || !is_selected(key) {
                 return ControlFlow::Continue(());
             }
             changed = Some(Bytes::copy_from_slice(key));
@@ -123,19 +135,20 @@ impl View {
         changed
     }
 
-    /// Calls `take` for each key that has changed after `revision`, and exists now or existed then. The arguments are
-    /// the key, its index item at `revision`, and its present index item. An item is `None` if the key is absent.
+    /// Calls `take` for each selected key that has changed after `revision`, and exists now or existed then. The arguments
+    /// are the key, its index item at `revision`, and its present index item. An item is `None` if the key is absent.
     fn visit_changed(
         &self,
         range: KeyRange<'_>,
         revision: i64,
+        is_selected: KeyFilter,
         mut take: impl FnMut(&[u8], Option<&Item>, Option<&Item>) -> ControlFlow<()>,
     ) {
         let scope = self.scope();
         // `visit` skips the subtrees without a change at `revision + 1` or later, but can still pass unchanged keys.
         let _ = scope.index.visit(range, revision + 1, |key, history| {
             let (old, present) = (history.at(revision), history.at(scope.revision));
-            match old == present {
+            match old == present || !is_selected(key) {
                 true => ControlFlow::Continue(()),
                 false => take(key, old, present),
             }
@@ -147,7 +160,7 @@ impl Restoration {
     /// Passes each key that can change to `take`, with the size of its present record and of its restored one.
     pub fn visit_sizes(&self, mut take: impl FnMut(&[u8], Option<i64>, Option<i64>)) {
         let range = KeyRange::new(&self.key, &self.range_end);
-        self.view.visit_changed(range, self.revision, |key, old, present| {
+        self.view.visit_changed(range, self.revision, self.is_selected, |key, old, present| {
             take(key, present.map(Item::bytes), old.map(Item::bytes));
             ControlFlow::Continue(())
         });
@@ -185,7 +198,7 @@ impl Restoration {
             (Vec::new(), PartSize { keys: 0, bytes: 0, keys_max, bytes_max });
         if let Some(first) = self.next_deletion.take() {
             let range = KeyRange::new(&first, &self.range_end);
-            self.view.visit_changed(range, self.revision, |key, old, present| {
+            self.view.visit_changed(range, self.revision, self.is_selected, |key, old, present| {
                 let Some(present) = present.filter(|_| old.is_none()) else {
                     return ControlFlow::Continue(());
                 };

@@ -16,7 +16,13 @@ pub struct PastRevision {
 }
 
 impl View {
-    /// Returns the revisions of a key that no compaction has removed, the newest first. Includes only those before
+    /// Returns the revision before which a compaction or a move hides the history of a key, or 0.
+    #[must_use]
+    pub fn history_start(&self, key: &[u8]) -> i64 {
+        self.scope().history_start(key)
+    }
+
+    /// Returns the revisions of a key that no compaction or move hides, the newest first. Includes only those before
     /// revision `before`; 0 means all. If a transaction has changed the key several times, includes only the last
     /// change.
     ///
@@ -32,12 +38,12 @@ impl View {
         let (scope, mut page) = (self.scope(), Page::new());
         let Some(history) = scope.index.get(key) else { return page };
         // A compaction can be in progress. The result must not depend on whether it has already processed this key.
-        // Of the revisions up to the compact revision, a compaction retains at most this one.
-        let kept = history.kept(scope.compact_revision);
+        // Of the revisions up to `start`, a compaction retains at most `kept`.
+        let start = scope.history_start(key);
+        let kept = history.kept(start);
         let items =
             history.back_from(if before == 0 { i64::MAX } else { before.saturating_sub(1) });
-        let items =
-            items.filter(|item| item.main() > scope.compact_revision || Some(*item) == kept);
+        let items = items.filter(|item| item.main() > start || Some(*item) == kept);
         let (key, mut previous_revision) = (Bytes::copy_from_slice(key), 0);
         for item in items {
             if item.main() == previous_revision {

@@ -69,7 +69,8 @@ impl View {
         from: &[u8],
         limits: PageLimits,
     ) -> Result<SearchStep> {
-        let selection = Selection::new(self, ranges, query.revision, query.with_deleted)?;
+        let selection =
+            Selection::new(self, ranges, &query.prefix, query.revision, query.with_deleted)?;
         let mut step = SearchStep { page: Page::new(), next: None, searched: 0 };
         let (cost, skipped_keys) = (Cell::new(0), Cell::new(0));
         let (mut folded, mut folded_names) = (Vec::new(), Vec::new());

@@ -323,7 +323,8 @@ fn restored_keys_have_the_values_of_the_revision() {
         expected.retain(|key, _| !is_inside(key));
         expected.extend(old.into_iter().filter(|(key, _)| is_inside(key)));
         let view = store.view();
-        let mut restoration = view.restoration(&from, &range_end.into(), revision).unwrap();
+        let mut restoration =
+            view.restoration(&from, &range_end.into(), revision, |_| true).unwrap();
         let last = store.model.revision;
         if last > store.model.compact_revision {
             store.member.compact(last).unwrap();
@@ -361,7 +362,7 @@ fn a_key_whose_present_value_was_compacted_is_restored() {
     };
     put(&mut member);
     let view = member.views.latest();
-    let restoration = || view.restoration(&"k".into(), &Bytes::new(), 50);
+    let restoration = || view.restoration(&"k".into(), &Bytes::new(), 50, |_| true);
     let (mut before, mut after) = (restoration().unwrap(), restoration().unwrap());
     assert_eq!(before.next_part(10, 1 << 20).unwrap(), Some(Vec::new()), "the value is the same");
     assert_eq!(before.next_part(10, 1 << 20).unwrap(), None);
@@ -394,7 +395,7 @@ fn a_change_after_a_revision_is_found() {
     ["a", "b", "c"].iter().for_each(|key| drop(member.put(key, "value")));
     member.delete("b");
     let view = member.views.latest();
-    let changed = |range, revision| view.changed_after(range, revision);
+    let changed = |range, revision| view.changed_after(range, revision, |_| true);
     assert_eq!(changed(KeyRange::ALL, 4).as_deref(), Some(&b"b"[..]));
     assert_eq!(changed(KeyRange::ALL, 5), None);
     assert_eq!(changed(KeyRange::From(b"c"), 3).as_deref(), Some(&b"c"[..]));
@@ -415,7 +416,7 @@ fn revisions_that_cannot_be_read_are_rejected() {
         let errors = [
             view.list(&query, &KeyRanges::all(), limits).map(drop).unwrap_err(),
             view.search(&search, &KeyRanges::all(), b"", limits).map(drop).unwrap_err(),
-            view.restoration(&"a".into(), &Bytes::new(), revision).map(drop).unwrap_err(),
+            view.restoration(&"a".into(), &Bytes::new(), revision, |_| true).map(drop).unwrap_err(),
         ];
         for error in errors {
             assert_eq!(matches!(error, Error::Compacted), is_compacted, "{error}");

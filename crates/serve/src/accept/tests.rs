@@ -1,12 +1,13 @@
 //! Tests of `accept.rs`.
 
 mod admission;
+mod full_port;
 
 use super::*;
 use crate::client_stream::HALF_CLOSED_TIMEOUT;
 use crate::config::Http2Limits;
-use crate::connection::CLIENT_STOP_TIMEOUT;
 use crate::http::{Access, Http};
+use crate::limits::CLIENT_STOP_TIMEOUT;
 use crate::metrics::Metrics;
 use crate::testing::Member;
 use futures_util::{SinkExt as _, StreamExt as _};
@@ -33,8 +34,7 @@ const LIMITS: Http2Limits = Http2Limits {
     keepalive_timeout: Duration::from_secs(20),
 };
 
-/// An open port with two permits. [`run`] acquires a permit before it accepts a connection. So while one client is
-/// connected, no permit is available: that connection has one, and `run` has the other for the next client.
+/// An open port.
 struct Port {
     permits: ConnectionPermits,
     stop: watch::Sender<bool>,
@@ -42,8 +42,13 @@ struct Port {
 }
 
 impl Port {
+    /// Opens a port for one client.
     fn open(listener: Listener, api: Api) -> Port {
-        let permits = ConnectionPermits::with_limit(2);
+        Port::with_limit(listener, api, 1)
+    }
+
+    fn with_limit(listener: Listener, api: Api, connections_max: usize) -> Port {
+        let permits = ConnectionPermits::with_limit(connections_max);
         let (stop, stopping) = watch::channel(false);
         let accepting = tokio::spawn(run(listener, permits.clone(), api, stopping));
         Port { permits, stop, accepting }
@@ -58,7 +63,12 @@ impl Port {
 
     /// Returns true once the connection of the client has ended, or false after a timeout.
     async fn client_disconnected(&self) -> bool {
-        timeout(TIMEOUT, self.permits.acquire()).await.is_ok()
+        let released = async {
+            while self.permits.available() == 0 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        timeout(TIMEOUT, released).await.is_ok()
     }
 
     async fn close(self) {

@@ -10,6 +10,7 @@
 //!   progress can add them.
 
 use crate::audit::line::{Fields, LineStart};
+use crate::overload::refusal_counts::{CHECK_PERIOD, Counted, Refusal, RefusalCounts, Summary};
 use grpc::{Code, Status};
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -49,13 +50,21 @@ struct State {
     lost_unreported: u64,
     /// The error of the last write; `None` if it succeeded.
     error: Option<String>,
+    refusals: RefusalCounts,
     is_closed: bool,
 }
 
 impl State {
     fn new(member: &str) -> Self {
         let line_start = LineStart::new(member);
-        Self { lines: Vec::new(), line_start, lost_unreported: 0, error: None, is_closed: false }
+        Self {
+            lines: Vec::new(),
+            line_start,
+            lost_unreported: 0,
+            error: None,
+            refusals: RefusalCounts::default(),
+            is_closed: false,
+        }
     }
 
     fn add_line(&mut self, fill: impl FnOnce(&mut Fields<'_>)) {
@@ -70,6 +79,31 @@ impl State {
             let lost = i64::try_from(std::mem::take(&mut self.lost_unreported)).unwrap_or(i64::MAX);
             self.add_line(|fields| {
                 fields.text("event", "lost").number("lines", lost);
+            });
+        }
+    }
+
+    /// Adds the lines that count repeated refusals, even to a full buffer.
+    fn report_refusals(&mut self, summaries: Vec<Summary>) {
+        for Summary { user, address, method, prefix, error, count } in summaries {
+            self.add_line(|fields| {
+                fields.text("event", "refused");
+                match &user {
+                    Some(user) => fields.text("user", user),
+                    None => fields.null("user"),
+                };
+                if let Some(address) = address {
+                    fields.text("address", &address.to_string());
+                }
+
+                fields.text("method", method);
+                if let Some(prefix) = &prefix {
+                    fields.bytes("prefix", prefix);
+                }
+                fields.number("count", count.cast_signed()).text("result", "rejected");
+                if let Some(error) = &error {
+                    fields.text("error", &config::without_user_info(error));
+                }
             });
         }
     }
@@ -138,6 +172,11 @@ impl Buffer {
         }
     }
 
+    /// Counts a refusal. If it is a first one, the caller adds its line, which also wakes the writer for the summary.
+    pub(super) fn is_repetition(&self, refusal: Refusal<'_>) -> bool {
+        self.state.lock().refusals.add(refusal, Instant::now()) != Counted::First
+    }
+
     /// Returns an error while changes are rejected: `rejects_on_error` is set, and the last write has failed or the
     /// buffer is full. A full buffer is noticed only when a further line is added, or a write ends.
     pub(super) fn check(&self) -> Result<(), Status> {
@@ -163,9 +202,18 @@ impl Buffer {
     /// nothing. Newer lines stay in the buffer.
     pub(super) fn take(&self, batch: &mut Vec<u8>) -> bool {
         let mut state = self.state.lock();
-        if batch.is_empty() {
-            let is_idle = |state: &mut State| state.lines.is_empty() && !state.is_closed;
-            self.changed.wait_while(&mut state, is_idle);
+        while batch.is_empty() && !state.is_closed {
+            let summaries = state.refusals.take_due(Instant::now());
+            state.report_refusals(summaries);
+            if !state.lines.is_empty() {
+                break;
+            }
+
+            if state.refusals.is_empty() {
+                self.changed.wait(&mut state);
+            } else {
+                self.changed.wait_for(&mut state, CHECK_PERIOD);
+            }
         }
         let start = Instant::now();
         while let Some(time) = state.remaining_time(start.elapsed()) {
@@ -206,6 +254,8 @@ impl Buffer {
         let mut state = self.state.lock();
         if !state.is_closed {
             state.report_lost_lines();
+            let summaries = state.refusals.take_all();
+            state.report_refusals(summaries);
             // Without this line, the next start reports that lines may be missing.
             state.add_line(|fields| {
                 fields.text("event", "stop");

@@ -7,6 +7,7 @@ use crate::audit::request::{Class, KeyRange, Subject, add_result, is_denied, may
 use crate::audit::rules::prefix_range;
 use crate::audit::{AuditedClient, Requester};
 use crate::methods::Method;
+use crate::overload::refusal_counts::CommonPrefix;
 use api::authpb::permission::Type;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
@@ -141,7 +142,7 @@ impl PendingCall {
             class: self.class,
             is_denied: matches!(&result, Err(status) if is_denied(status)),
         };
-        let AuditedClient { log, fields: client_fields } = &*self.requester.client;
+        let AuditedClient { log, fields: client_fields, .. } = &*self.requester.client;
         let deleted = match &self.revocation {
             Some(revocation) if result.is_ok() => revocation.keys(),
             _ => Vec::new(),
@@ -160,6 +161,14 @@ impl PendingCall {
         }
         if !decision.is_logged() {
             return;
+        }
+        if subject.is_denied
+            && let Err(error) = &result
+        {
+            let prefix = prefix_of_call(self.method, &self.request);
+            if self.requester.client.is_repetition(user, self.method, &prefix, error) {
+                return;
+            }
         }
         let response = result.map(|encode| encode());
         let has_effect = self.class == Class::Change
@@ -255,6 +264,15 @@ fn class(method: Method, request: &[u8]) -> Option<Class> {
         // with transactions, which `services/write.rs` checks and logs as changes, like those of a client.
         _ => Class::Read,
     })
+}
+
+/// Returns the prefix of the keys that a call reads, which is empty for most methods.
+pub(crate) fn prefix_of_call(method: Method, request: &[u8]) -> CommonPrefix {
+    let mut prefix = CommonPrefix::default();
+    if let Some((key, range_end)) = read_range(method, request) {
+        prefix.add(&key, &range_end);
+    }
+    prefix
 }
 
 /// Returns the fields of a request as a JSON object, except for passwords.

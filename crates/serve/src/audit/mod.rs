@@ -1,4 +1,4 @@
-//! The audit log: a file with one JSON line for each change, login and denied request, and for the reads that rules
+//! The audit log: a file with one JSON line for each change, login and first refusal, and for the reads that rules
 //! select. [The manual](../../../../docs/audit-log.md) describes the lines.
 //!
 //! `write.rs` and `put.rs` create the lines of puts, deletions and transactions, `read.rs` those of reads, and
@@ -9,6 +9,7 @@
 //! - only the member that receives a request logs it, with one line, after the request is complete. The line can be
 //!   lost if the buffer is full (see `buffer.rs`), or if the process crashes before it has written the line. A
 //!   watch is logged when a watcher is requested, and not when it ends;
+//! - the repetitions of a refusal have no lines, but a summary counts them (`overload/refusal_counts.rs`);
 //! - no line contains a value or a password;
 //! - no request waits for the disk.
 
@@ -25,13 +26,14 @@ pub(crate) mod testing;
 mod write;
 mod writer;
 
-pub(crate) use call::{PendingCall, describe_call};
+pub(crate) use call::{PendingCall, describe_call, prefix_of_call};
 pub use rules::RuleError;
-pub(crate) use write::{WriteResponse, user_of_entry};
+pub(crate) use write::{WriteResponse, user_and_prefix_of_entry};
 
 use crate::config::AuditSettings;
 use crate::config::log::RotatingFile;
 use crate::methods::Method;
+use crate::overload::refusal_counts::{CommonPrefix, Refusal};
 use api::etcdserverpb::PutResponse;
 use buffer::{Buffer, Importance};
 use bytes::Bytes;
@@ -42,7 +44,7 @@ use parking_lot::Mutex;
 use request::{Class, Subject, add_result};
 use rules::{LEASE_EXPIRY, Rules};
 use server::{Credentials, ExpiredLease, Identity, Server};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use writer::Writer;
 
@@ -124,6 +126,7 @@ impl AuditLog {
         address: Option<SocketAddr>,
         certificate: Option<&str>,
     ) -> Arc<AuditedClient> {
+        let ip_address = address.map(|address| address.ip());
         let mut fields = b",\"client\":".to_vec();
         // A client without an address, such as one on a unix socket, is written as `@`, as in the server's log.
         let address = address.map_or_else(|| "@".to_owned(), |address| address.to_string());
@@ -132,7 +135,7 @@ impl AuditLog {
             // `after_first` continues a JSON object that already has fields.
             Fields::after_first(&mut fields).text("certificate", name);
         }
-        Arc::new(AuditedClient { log: Arc::clone(self), fields })
+        Arc::new(AuditedClient { log: Arc::clone(self), fields, ip_address })
     }
 
     /// Adds the line of an expired lease, if the rules select it. No client has requested the deletion of the lease's
@@ -188,6 +191,7 @@ pub(crate) struct AuditedClient {
     log: Arc<AuditLog>,
     /// The fields with the address and the certificate of the client, each with a comma before it.
     fields: Vec<u8>,
+    ip_address: Option<IpAddr>,
 }
 
 /// The client of a request, with its credentials.
@@ -212,6 +216,25 @@ impl AuditedClient {
     /// Returns an error if changes are rejected because the file cannot be written.
     pub(crate) fn check_log_writable(&self) -> Result<(), Status> {
         self.log.buffer.check()
+    }
+
+    /// Counts a refusal that the rules have selected. Returns true if it needs no line, because it repeats an earlier one.
+    #[cold]
+    fn is_repetition(
+        &self,
+        user: &str,
+        method: Method,
+        prefix: &CommonPrefix,
+        error: &Status,
+    ) -> bool {
+        let prefix = prefix.as_bytes();
+        self.log.buffer.is_repetition(Refusal {
+            user,
+            address: self.ip_address,
+            method,
+            prefix,
+            error,
+        })
     }
 }
 

@@ -5,6 +5,7 @@ use crate::audit::Requester;
 use crate::audit::buffer::Importance;
 use crate::audit::request::{Class, KeyRange, Subject, add_result, is_denied};
 use crate::methods::Method;
+use crate::overload::refusal_counts::CommonPrefix;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{RangeRequest, TxnRequest};
 use bytes::Bytes;
@@ -78,6 +79,13 @@ impl PendingRead {
         self.keys().for_each(|(key, range_end)| decision.add_key(key, range_end));
         if !decision.is_logged() {
             return;
+        }
+        if is_denied && let Err(error) = result {
+            let mut prefix = CommonPrefix::default();
+            self.keys().for_each(|(key, range_end)| prefix.add(key, range_end));
+            if client.is_repetition(identity.info().username, self.method, &prefix, error) {
+                return;
+            }
         }
         client.log.buffer.add(Importance::Low, |fields| {
             fields.bytes("user", user).raw(&client.fields);

@@ -14,6 +14,7 @@ use crate::audit::put::UserAndKey;
 use crate::audit::request::{Class, KeyRange, Subject, add_result, is_denied, may_take_effect};
 use crate::audit::{AuditedClient, Requester};
 use crate::methods::Method;
+use crate::overload::refusal_counts::CommonPrefix;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{
@@ -78,10 +79,15 @@ impl Requester {
     }
 }
 
-/// Returns the user of an encoded `InternalRaftRequest`, or an empty name.
-pub(crate) fn user_of_entry(entry: &Bytes) -> String {
-    let header = EntryFields::decode(entry.clone()).unwrap_or_default().header.unwrap_or_default();
-    String::from(auth::name_from_bytes(&header.username))
+/// Returns the user of an encoded `InternalRaftRequest` or an empty name, and the prefix of its keys.
+pub(crate) fn user_and_prefix_of_entry(entry: &Bytes) -> (String, CommonPrefix) {
+    let Entry { header, request } = Entry::decode(entry);
+    let header = header.unwrap_or_default();
+    let user = String::from(auth::name_from_bytes(&header.username));
+
+    let mut prefix = CommonPrefix::default();
+    request.for_each_key(None, &mut |key| prefix.add(key.key, key.range_end));
+    (user, prefix)
 }
 
 impl AuditedClient {
@@ -136,6 +142,19 @@ impl AuditedClient {
         };
         if !is_logged {
             return;
+        }
+        if subject.is_denied
+            && let Err(error) = result
+        {
+            let mut prefix = CommonPrefix::default();
+            request.for_each_key(None, &mut |key| {
+                if shows_reads || key.is_written() {
+                    prefix.add(key.key, key.range_end);
+                }
+            });
+            if self.is_repetition(&user, method, &prefix, error) {
+                return;
+            }
         }
         let may_have_effect = result.err().is_none_or(may_take_effect);
         let importance = if may_have_effect { Importance::High } else { Importance::Low };
@@ -359,12 +378,12 @@ mod tests {
         // second omits the key that is only read. The third is a denied read, which is logged by default.
         for txn in [
             txn(vec![put("/a/1"), read()], vec![]),
-            txn(vec![put("c"), read()], vec![]),
+            txn(vec![put("c/"), read()], vec![]),
             txn(vec![read()], vec![]),
         ] {
             log.client().write_completed(Method::Txn, &encode(txn), Err(&denied));
         }
-        let expected = [r#"{"op":"put","key":"c"}"#, r#"{"op":"read","key":"b"}"#].map(|key| {
+        let expected = [r#"{"op":"put","key":"c/"}"#, r#"{"op":"read","key":"b"}"#].map(|key| {
             let result = r#""result":"rejected","error":"etcdserver: permission denied""#;
             format!("\"Txn\",\"keys\":[{key}],{result}}}")
         });

@@ -3,9 +3,11 @@
 //! | use | sixteenths |
 //! |---|---|
 //! | large requests in progress | 1 |
-//! | large requests that wait for their window, and writes that wait for their turn | 3 and 2 |
+//! | the backlog of received messages, and writes that wait for their turn | 3 and 2 |
 //! | watchers, large responses, and wide windows | 9: at most 8, 8 and 4 |
 //! | events that clients have not read | 1 |
+//!
+//! `budget/requests.rs` has the rules for all messages from clients.
 //!
 //! A large response waits for a share of the budget, and keeps the share until its last byte is sent. The share covers
 //! the whole response, or, for a response that is read and sent in parts, only the parts that are in memory at the same
@@ -15,12 +17,21 @@
 //! while a response waits for its share, the budget closes connections that have a share and read
 //! nothing.
 
+mod backlog;
+mod growth;
+mod requests;
+
+pub(crate) use growth::growth;
+pub(crate) use requests::{RequestMemory, hold_during};
+
 use crate::blocking::block_in_place;
 use crate::body::{Body, BoxError, Response};
 use crate::call::connection::Connection;
+use crate::overload::account::Account;
 use crate::overload::effects::{Action, Effects, MEMORY_BUDGET};
 use crate::overload::pool::{Pool, Ticket};
 use crate::overload::watch_memory::WatchMemory;
+use backlog::Backlog;
 use bytes::Bytes;
 use grpc::{Code, Status};
 use hyper::body::Frame;
@@ -69,6 +80,13 @@ limits::limit! {
 
 /// Bytes of a request that a client may send before it has a share of the budget.
 pub(crate) const REQUEST_WINDOW_BYTES: u32 = 128 << 10;
+
+/// Size in bytes up to which a request needs no share.
+pub(crate) const SMALL_REQUEST_BYTES: usize = REQUEST_WINDOW_BYTES as usize;
+
+/// Size in bytes up to which a message is a part of the memory that each call has. Renewals, cancellations of watchers and
+/// health checks are smaller, so the budget never delays or rejects them.
+pub(crate) const UNCOUNTED_BYTES: usize = 1 << 10;
 
 /// The range of a wide window, in which a connection may send large requests before they have their shares.
 const WIDE_WINDOW_BYTES_MIN: u32 = 4 << 20;
@@ -122,6 +140,7 @@ struct Shared {
     /// Counts in [`UNIT_BYTES`].
     responses: Pool,
     requests: Pool,
+    backlog: Mutex<Backlog>,
     /// Counts in [`UNIT_BYTES`].
     wide_windows: Arc<Semaphore>,
     watches: Arc<WatchMemory>,
@@ -244,7 +263,9 @@ impl Budget {
         let shared = Shared {
             sixteenth,
             responses: Pool::new(8 * sixteenth / UNIT_BYTES, u64::MAX),
-            requests: Pool::new(sixteenth, 3 * sixteenth),
+            // The backlog limits the requests that wait.
+            requests: Pool::new(sixteenth, u64::MAX),
+            backlog: Mutex::new(Backlog::new(3 * sixteenth)),
             wide_windows: Arc::new(Semaphore::new(
                 usize::try_from(4 * sixteenth / UNIT_BYTES).unwrap_or_default(),
             )),
@@ -279,56 +300,8 @@ impl Budget {
         Arc::clone(&self.shared.wide_windows).try_acquire_many_owned(units).ok()
     }
 
-    /// Requests memory for a request that is larger than [`REQUEST_WINDOW_BYTES`], before the client sends the rest.
-    pub(crate) fn reserve_request(
-        &self,
-        connection: &Connection,
-        bytes: u64,
-    ) -> Result<Ticket, Status> {
-        self.request(&self.shared.requests, connection, bytes, REQUEST_WINDOW_BYTES.into())
-    }
-
-    /// Runs `receive` when there is memory for its request of `bytes`, and returns the share with the result.
-    pub(crate) async fn receive<T>(
-        &self,
-        connection: &Connection,
-        bytes: u64,
-        receive: impl Future<Output = Result<T, Status>>,
-    ) -> Result<(T, Option<Ticket>), Status> {
-        if bytes <= REQUEST_WINDOW_BYTES.into() {
-            return Ok((receive.await?, None));
-        }
-        let mut ticket = self.reserve_request(connection, bytes)?;
-        ticket.granted().await;
-        tokio::select! {
-            request = receive => Ok((request?, Some(ticket))),
-            error = self.request_overdue() => Err(error),
-        }
-    }
-
-    /// Returns the error that ends a large request if its client is too slow to send it while others wait.
-    pub(crate) async fn request_overdue(&self) -> Status {
-        loop {
-            tokio::time::sleep(STALLED_CLIENT_TIMEOUT.get()).await;
-            if self.shared.requests.has_waiters() {
-                return exhausted();
-            }
-        }
-    }
-
-    fn request(
-        &self,
-        pool: &Pool,
-        connection: &Connection,
-        cost: u64,
-        waiting_bytes: u64,
-    ) -> Result<Ticket, Status> {
-        let ticket = pool.request(connection.account.demand(cost, waiting_bytes));
-        if !ticket.as_ref().is_some_and(Ticket::is_granted) {
-            let action = if ticket.is_some() { Action::Delayed } else { Action::Rejected };
-            self.shared.effects.record(MEMORY_BUDGET, connection.account.sender(""), action);
-        }
-        ticket.ok_or_else(exhausted)
+    fn record(&self, account: &Arc<Account>, action: Action) {
+        self.shared.effects.record(MEMORY_BUDGET, account.sender(""), action);
     }
 
     /// Waits for a share of the budget for a response on `connection`. A response that exceeds the
@@ -347,8 +320,12 @@ impl Budget {
             .clamp(*sixteenth, 8 * sixteenth);
         let capacity = (bytes / UNIT_BYTES).max(1);
         responses.set_capacity(capacity);
+        let cost = (need.bytes() / UNIT_BYTES).clamp(1, capacity);
         let mut permit =
-            self.request(responses, connection, (need.bytes() / UNIT_BYTES).clamp(1, capacity), 0)?;
+            responses.request(connection.account.demand(cost, 0)).ok_or_else(exhausted)?;
+        if !permit.is_granted() {
+            self.record(&connection.account, Action::Delayed);
+        }
         let deadline = Instant::now() + BUDGET_TIMEOUT;
         loop {
             let next_check = (Instant::now() + STALLED_CLIENT_TIMEOUT.get()).min(deadline);

@@ -111,6 +111,8 @@ pub(crate) struct Caller {
     pub accepts_parts: bool,
     /// The client's timeout for a defragmentation.
     pub timeout: Option<Duration>,
+    /// Set if the member repeats a write for the client: the deadline of the first attempt.
+    pub repeat_until: Option<tokio::time::Instant>,
 }
 
 impl Caller {

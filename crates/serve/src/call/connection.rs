@@ -3,12 +3,13 @@
 use crate::audit::AuditedClient;
 use crate::call::admission::Admission;
 use crate::call::watch_attempts::WatchAttempts;
+use crate::limits::{ConnectionPermit, PermittedConnection};
 use crate::overload::account::{Account, Sender};
 use server::{Identity, RevisionReads};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 /// The state of a client connection that all its calls share, such as its use of the budget and its addresses.
@@ -25,7 +26,7 @@ pub struct Connection {
     pub(crate) watch_attempts: WatchAttempts,
     /// Set when the client first requests the progress of a watch stream.
     pub(crate) revision_reads: OnceLock<RevisionReads>,
-    /// Becomes true when the port of the connection is closed, because the member is about to stop.
+    /// Becomes true when the connection is closed, because the member is about to stop, or because its port is full.
     draining: Option<watch::Receiver<bool>>,
     origin: Origin,
     /// The audit log for the requests of the client, if there is one.
@@ -35,7 +36,15 @@ pub struct Connection {
     /// The local address of the connection, if calls are traced.
     local_address: Option<SocketAddr>,
     /// Counts the connection towards the limit of open connections (`limits.rs`), if there is one.
-    _permit: Option<OwnedSemaphorePermit>,
+    permit: Option<ConnectionPermit>,
+    activity: Arc<Activity>,
+}
+
+/// Shows whether a connection is idle. Each call in progress has a reference to it.
+#[derive(Debug, Default)]
+pub(crate) struct Activity {
+    /// Whether a call has started since [`Connection::take_use`].
+    has_new_call: AtomicBool,
 }
 
 /// The location of a client.
@@ -95,8 +104,19 @@ impl Connection {
     }
 
     /// Adds the permit of the connection, which is kept until all work for the client has ended.
-    pub(crate) fn with_permit(self, permit: Option<OwnedSemaphorePermit>) -> Self {
-        Self { _permit: permit, ..self }
+    pub(crate) fn share_with_permit(self, permit: Option<ConnectionPermit>) -> Arc<Self> {
+        let connection = Arc::new(Self { permit, ..self });
+        if let Some(permit) = &connection.permit {
+            permit.attach(Arc::<Self>::downgrade(&connection));
+        }
+        connection
+    }
+
+    /// Marks the connection as in use until the result is dropped.
+    #[inline]
+    pub(crate) fn start_call(&self) -> Arc<Activity> {
+        self.activity.has_new_call.store(true, Ordering::Relaxed);
+        Arc::clone(&self.activity)
     }
 
     /// Adds the signal for [`Connection::draining`].
@@ -104,7 +124,7 @@ impl Connection {
         Self { draining: Some(draining), ..self }
     }
 
-    /// Waits until the connection only finishes its open calls, because the member is about to stop.
+    /// Waits until the connection only finishes its open calls.
     pub(crate) async fn draining(&self) {
         // A WebSocket can outlive the sender.
         if let Some(mut draining) = self.draining.clone()
@@ -133,6 +153,21 @@ impl Connection {
     #[must_use]
     pub fn origin(&self) -> Origin {
         self.origin
+    }
+}
+
+impl PermittedConnection for Connection {
+    fn holder(&self) -> u64 {
+        self.account.identity()
+    }
+
+    fn take_use(&self) -> bool {
+        let has_new_call = self.activity.has_new_call.swap(false, Ordering::Relaxed);
+        has_new_call || Arc::strong_count(&self.activity) > 1
+    }
+
+    fn abort(&self) {
+        self.budget.must_close.notify_one();
     }
 }
 

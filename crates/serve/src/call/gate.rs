@@ -11,15 +11,17 @@
 //! Invariants:
 //! - The implementation of a method takes a [`Call`], which only this file creates. So no protocol can skip a check.
 //! - A request for keys passes without an allocation or a shared counter, unless it is traced or has a new token.
+//! - Each request has a [`Footprint`], to which `border.rs` applies the rules for keys and leases.
 //!
 //! The keys that a request has read or written are known only after its execution. So they enter the usage statistics,
 //! the audit log and the log of slow requests from `services/`, which all protocols share. Writes wait for their turn
 //! there too (`services/write.rs`), so that the steps of a lock or an undo count, and its waiting does not.
-//! `refusals.rs` logs refused requests. `services/` passes it those for keys, watchers and renewals, and this file all others.
+//! `refusals.rs` logs and delays refusals. `services/` passes it those for keys, watchers and renewals, and this file all others.
 
 use crate::audit::PendingCall;
 use crate::call::caller::{Caller, Field, Metadata};
-use crate::call::refusals::{Failure, is_health_check};
+use crate::call::connection::Activity;
+use crate::call::refusals::{Delay, Failure, is_health_check};
 use crate::call::request::Request;
 use crate::call::resources::Resources;
 use crate::call::routes::{self, Route, route};
@@ -28,6 +30,7 @@ use crate::call::slow_requests::RequestDetails;
 use crate::methods::{Access, Method};
 use crate::metrics::VersionId;
 use crate::metrics::call_counter::{CallCounter, StartedCall};
+use crate::overload::footprint::{Footprint, Touch};
 use crate::spans::{Operation, Span, Traced as _};
 use crate::status::Cause;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
@@ -62,6 +65,9 @@ pub(crate) struct CallRecord {
     /// Set while the metrics count the call as running.
     started: Option<StartedCall>,
     span: Option<Box<Span>>,
+    /// The delay of the error, if [`Gate::enter`] has refused the call.
+    refusal_delay: Delay,
+    _in_progress: Arc<Activity>,
 }
 
 impl Gate {
@@ -80,6 +86,8 @@ impl Gate {
             version: VersionId::UNKNOWN,
             started: None,
             span: None,
+            refusal_delay: Delay::default(),
+            _in_progress: self.client.connection.start_call(),
         };
         let service = self.resources.server().service();
         if service != Service::Serving {
@@ -161,10 +169,24 @@ impl Gate {
         {
             span.start_inner(operation);
         }
-        let call = Call { resources: &self.resources, caller: self.caller(record) };
         let has_rules = self.resources.rules.may_limit_clients() && self.counter.is_some();
-        let delay = if has_rules { call.check_rules(method, request)? } else { Duration::ZERO };
+        let delay = if has_rules { self.check_rules(record, request)? } else { Duration::ZERO };
+        let call = Call { resources: &self.resources, caller: self.caller(record) };
         Ok(Entered { method, call, delay })
+    }
+
+    #[cold]
+    fn check_rules(
+        &self,
+        record: &mut CallRecord,
+        request: Request<'_>,
+    ) -> Result<Duration, Status> {
+        let call = Call { resources: &self.resources, caller: self.caller(record) };
+        let checked = call.check_rules(record.method, request);
+        if let Err(error) = &checked {
+            record.refusal_delay = call.refused(record.method, request, error);
+        }
+        checked
     }
 
     pub(crate) fn resources(&self) -> &Resources {
@@ -182,7 +204,7 @@ impl Gate {
 
     fn failure<'a>(&'a self, record: &'a CallRecord, error: &'a Status) -> Failure<'a> {
         Failure {
-            server: self.resources.server(),
+            resources: &self.resources,
             caller: self.caller(record),
             method: record.method,
             error,
@@ -214,6 +236,11 @@ impl Gate {
 impl CallRecord {
     pub(crate) fn method(&self) -> Method {
         self.method
+    }
+
+    /// Returns the delay of the error that [`Gate::enter`] has returned.
+    pub(crate) fn take_refusal_delay(&mut self) -> Delay {
+        std::mem::take(&mut self.refusal_delay)
     }
 
     /// Returns true if the call may have to wait before it enters, which only an [`OpenCall`] can do.
@@ -308,26 +335,27 @@ impl OpenCall {
     }
 
     /// Records the result of the method, which for a stream is its start. `encode` returns the encoded response.
+    /// Returns the delay of an error.
     pub(crate) fn executed<T>(
         &mut self,
         result: &Result<T, Status>,
         encode: impl FnOnce(&T) -> Vec<u8>,
-    ) {
+    ) -> Delay {
         if let Some(audit) = self.audit.take() {
             audit.completed(result, encode);
         }
         // A call can last long, and its message can keep a whole read buffer in memory.
         let request = std::mem::replace(&mut self.request, KeptRequest::NotNeeded);
-        if let Err(error) = result {
-            match request {
-                KeptRequest::Unread => self.gate.message_refused(&self.record, error),
-                KeptRequest::Other(message) => {
-                    self.gate.failure(&self.record, error).log(Request::Other(&message))
-                }
-                KeptRequest::NotNeeded => {}
-            }
-            self.close(error.code);
-        }
+        let Err(error) = result else { return Delay::default() };
+
+        let failure = self.gate.failure(&self.record, error);
+        let delay = match request {
+            KeptRequest::Unread => failure.record(Request::Stream),
+            KeptRequest::Other(message) => failure.log(Request::Other(&message)),
+            KeptRequest::NotNeeded => self.record.take_refusal_delay(),
+        };
+        self.close(error.code);
+        delay
     }
 
     /// Records the error that ends a stream.
@@ -367,8 +395,20 @@ pub(crate) struct Entered<'a> {
 }
 
 impl<'a> Entered<'a> {
-    /// Checks that the user may call the method, and adds the call to the usage statistics.
-    pub(crate) async fn authorize(self) -> Result<Call<'a>, Status> {
+    /// Checks that the user may make this request, and adds the call to the usage statistics.
+    pub(crate) async fn authorize(self, request: &impl Footprint) -> Result<Call<'a>, Status> {
+        let method = self.method;
+        let call = self.authorize_method().await?;
+
+        // Permissions alone decide a read.
+        if request.any(|touch| !matches!(touch, Touch::Range(_) | Touch::Follow(_))) {
+            let passed = call.resources.pass_border(request, call.caller).await;
+            passed.inspect_err(|error| call.resources.effects.count_call(method, error))?;
+        }
+        Ok(call)
+    }
+
+    async fn authorize_method(self) -> Result<Call<'a>, Status> {
         let Call { resources, caller } = self.call;
         let server = resources.server();
         match self.method.access() {
@@ -382,7 +422,7 @@ impl<'a> Entered<'a> {
         Ok(self.call)
     }
 
-    /// Replaces `authorize` for a method whose permissions and load depend on its keys.
+    /// Replaces `authorize` for the frequent methods. Their writes and renewals pass `border.rs` later.
     pub(crate) fn authorize_by_keys(self) -> Call<'a> {
         debug_assert_eq!(self.method.access(), Access::CheckedLater, "{:?}", self.method);
         self.call
@@ -419,8 +459,26 @@ impl<'a> Call<'a> {
     ) -> Result<Self, Status> {
         check_learner(resources.server(), method, Request::Stream)?;
         Entered { method, call: Self { resources, caller }, delay: Duration::ZERO }
-            .authorize()
+            .authorize_method()
             .await
+    }
+
+    /// Runs the checks for a write that the member repeats for its client, as for a new call.
+    pub(crate) async fn repeat(
+        resources: &'a Resources,
+        caller: &'a Caller,
+        method: Method,
+        request: Request<'_>,
+    ) -> Result<Self, Status> {
+        let call = Self { resources, caller };
+        check_learner(resources.server(), method, request)?;
+        let delay = call.check_rules(method, request).inspect_err(|error| {
+            call.refused(method, request, error);
+        })?;
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        Ok(call)
     }
 
     /// Applies the rules for the client, and returns the delay of the call.
@@ -434,20 +492,22 @@ impl<'a> Call<'a> {
             Request::DeleteRange(delete) => reserved::contains(&delete.key, &delete.range_end),
             _ => method.is_upkeep(),
         };
+
+        // An exempt call also makes its user the holder of the connection, for the case that the port is full.
+        let identity = self.server().identify_now(&self.caller.credentials).and_then(Result::ok);
+        let identity = identity.unwrap_or_default();
+        let sender = self.caller.connection.sender(&identity);
         if is_exempt {
             return Ok(Duration::ZERO);
         }
-        let identity = self.server().identify_now(&self.caller.credentials).and_then(Result::ok);
-        self.resources
-            .rules
-            .check_call(self.caller.connection.sender(&identity.unwrap_or_default()))
-            .inspect_err(|error| self.resources.effects.count_call(method, error))
-            .inspect_err(|error| self.refused(method, request, error))
+
+        let checked = self.resources.rules.check_call(sender);
+        checked.inspect_err(|error| self.resources.effects.count_call(method, error))
     }
 
     /// Records an error of a request that has no other record yet, if the error is a refusal.
-    pub(crate) fn refused(self, method: Method, request: Request<'_>, error: &Status) {
-        Failure { server: self.server(), caller: self.caller, method, error }.record(request);
+    pub(crate) fn refused(self, method: Method, request: Request<'_>, error: &Status) -> Delay {
+        Failure { resources: self.resources, caller: self.caller, method, error }.record(request)
     }
 
     pub(crate) fn resources(self) -> &'a Resources {

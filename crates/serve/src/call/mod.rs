@@ -1,6 +1,7 @@
 //! The checks, limits and records of calls, for all methods and protocols. Start with `gate.rs`.
 
 pub(crate) mod admission;
+pub(crate) mod border;
 pub(crate) mod budget;
 pub(crate) mod caller;
 pub(crate) mod connection;

@@ -1,38 +1,45 @@
-//! Logs the requests that a member refuses, for all methods and protocols. [`Cause`] decides which errors count.
+//! Logs the requests that a member refuses, for all methods and protocols, and delays the responses to a client that
+//! repeats them in a loop. [`Cause`] decides which errors count, and `overload/refusal_counts.rs` which ones are repetitions.
 //!
 //! Invariants:
 //! - Only the member that receives a request logs it.
 //! - A line has no value, password or token.
-//! - A request is decoded or described only if the logger keeps its line, so a client in a loop costs little.
+//! - Only the error of a refused call is delayed. So a permitted call never waits, and costs nothing here.
 
 use crate::audit;
 use crate::call::caller::Caller;
 use crate::call::connection::Origin;
 use crate::call::request::Request;
+use crate::call::resources::Resources;
 use crate::call::watched_ranges::WatchedRange;
 use crate::methods::Method;
+use crate::overload::footprint::{Footprint, Touch};
+use crate::overload::refusal_counts::{
+    CHECK_PERIOD, CommonPrefix, Counted, Refusal, RefusalCounts, Summary,
+};
 use crate::overload::rule_error;
 use crate::status::Cause;
 use api::etcdserverpb::{InternalRaftRequest, RangeRequest};
 use bytes::Bytes;
 use grpc::Status;
+use net::boxed;
 use parking_lot::Mutex;
-use server::{Server, WatchOptions, describe};
-use std::time::{Duration, Instant};
+use server::{WatchOptions, describe};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep};
 
 /// The length at which the description of a request is cut. A key can be as large as a request.
 const DESCRIPTION_BYTES_MAX: usize = 2048;
 
-/// The refusals in a second that reach the logger's sampling. That keeps every hundredth line without an upper limit, and
-/// a line costs about as much as a hundred refused puts.
-const OFFERED_LINES_MAX: u64 = 1000;
-
-static OFFERED_LINES: Mutex<OfferedLines> = Mutex::new(OfferedLines { start: None, count: 0 });
+/// The calls that are delayed in one [`CHECK_PERIOD`]. It limits their memory: further ones fail at once.
+const DELAYED_CALLS_MAX: u32 = 20_000;
 
 /// A request that has failed with `error`.
 #[derive(Clone, Copy)]
 pub(crate) struct Failure<'a> {
-    pub server: &'a Server,
+    pub resources: &'a Resources,
     pub caller: &'a Caller,
     pub method: Method,
     pub error: &'a Status,
@@ -41,22 +48,32 @@ pub(crate) struct Failure<'a> {
 impl Failure<'_> {
     /// Records a refusal in the server's log and in the audit log.
     #[cold]
-    pub(crate) fn record(self, request: Request<'_>) {
+    pub(crate) fn record(self, request: Request<'_>) -> Delay {
         if Cause::of(self.error).is_some() {
-            self.log(request);
             self.audit(request);
         }
+        self.log(request)
     }
 
     /// Logs a refusal whose line in the audit log is added elsewhere.
     #[cold]
-    pub(crate) fn log(self, request: Request<'_>) {
+    pub(crate) fn log(self, request: Request<'_>) -> Delay {
+        let Self { resources, caller, method, error } = self;
         // `etcdctl endpoint health` counts a denial as a success.
-        if self.method == Method::Range
-            && matches!(request, Request::Range(range) if is_health_check(range))
-        {
-            return;
+        let is_probe = method == Method::Range
+            && matches!(request, Request::Range(range) if is_health_check(range));
+        if is_probe || Cause::of(error).is_none() {
+            return Delay::default();
         }
+
+        let prefix = match request {
+            Request::Put(put) => prefix_of(put),
+            Request::Range(range) => prefix_of(range),
+            Request::Txn(txn) => prefix_of(txn),
+            Request::DeleteRange(delete) => prefix_of(delete),
+            Request::Other(message) => audit::prefix_of_call(method, message),
+            Request::Stream => CommonPrefix::default(),
+        };
         let description = || match request {
             Request::Put(put) => format!("put:<{}>", describe::put(put)),
             Request::Range(range) => format!("range:<{}>", describe::range(range)),
@@ -67,20 +84,15 @@ impl Failure<'_> {
             Request::Other(message) => audit::describe_call(self.method, message),
             Request::Stream => String::new(),
         };
-        write_line(
-            self.caller.connection.origin(),
-            self.method,
-            self.error,
-            || self.user(),
-            description,
-        );
+        let origin = caller.connection.origin();
+        resources.refusals.add(origin, &self.user(), method, &prefix, error, description)
     }
 
     /// Like `log`, for a watcher.
     #[cold]
-    pub(crate) fn log_watcher(self, options: &WatchOptions) {
+    pub(crate) fn log_watcher(self, options: &WatchOptions) -> Delay {
         let (key, range_end) = (options.key.clone(), options.range_end.clone());
-        self.log(Request::Range(&RangeRequest { key, range_end, ..RangeRequest::default() }));
+        self.log(Request::Range(&RangeRequest { key, range_end, ..RangeRequest::default() }))
     }
 
     /// Adds the request to the audit log, even if the error is no refusal.
@@ -107,25 +119,143 @@ impl Failure<'_> {
         if self.error.message == api::Error::InvalidAuthToken.text() {
             return String::new();
         }
-        let identity = self.server.identify_now(&self.caller.credentials).and_then(Result::ok);
-        identity.unwrap_or_default().info().username.to_owned()
+        let identity = self.resources.server().identify_now(&self.caller.credentials);
+        identity.and_then(Result::ok).unwrap_or_default().info().username.to_owned()
     }
 }
 
-/// Logs the refusal of a proposed write. `entry` is its encoded `InternalRaftRequest`.
-#[cold]
-pub(super) fn log_entry(origin: Origin, method: Method, entry: &Bytes, error: &Status) {
-    write_line(origin, method, error, || audit::user_of_entry(entry), || describe::entry(entry));
+/// The recent refusals of a member.
+pub(crate) struct Refusals {
+    runtime: Handle,
+    state: Mutex<State>,
 }
 
-/// Logs a watch that ends because its user has lost the permission. The user's token may no longer be valid.
-#[cold]
-pub(crate) fn log_ended_watch(origin: Origin, watched: &WatchedRange) {
-    let WatchedRange { identity, key, range_end } = watched.clone();
-    let range = RangeRequest { key, range_end, ..RangeRequest::default() };
-    let user = || identity.info().username.to_owned();
-    let description = || format!("range:<{}>", describe::range(&range));
-    write_line(origin, Method::Watch, &api::Error::PermissionDenied.into(), user, description);
+#[derive(Default)]
+struct State {
+    counts: RefusalCounts,
+    /// Whether [`Refusals::report`] runs. An idle member needs no timer.
+    is_reporting: bool,
+    /// The delayed calls in the current [`CHECK_PERIOD`].
+    delayed_calls: u32,
+}
+
+impl Refusals {
+    pub(crate) fn new(runtime: Handle) -> Self {
+        Self { runtime, state: Mutex::default() }
+    }
+
+    /// Logs the failure of a proposed write, if it is a refusal. `entry` is its encoded `InternalRaftRequest`.
+    #[cold]
+    pub(super) fn log_entry(
+        self: &Arc<Self>,
+        origin: Origin,
+        method: Method,
+        entry: &Bytes,
+        error: &Status,
+    ) -> Delay {
+        if Cause::of(error).is_none() {
+            return Delay::default();
+        }
+        let (user, prefix) = audit::user_and_prefix_of_entry(entry);
+        self.add(origin, &user, method, &prefix, error, || describe::entry(entry))
+    }
+
+    /// Logs a watch that ends because its user has lost the permission. The user's token may no longer be valid.
+    #[cold]
+    pub(crate) fn log_ended_watch(self: &Arc<Self>, origin: Origin, watched: &WatchedRange) {
+        let WatchedRange { identity, key, range_end } = watched.clone();
+        let range = RangeRequest { key, range_end, ..RangeRequest::default() };
+        let user = identity.info().username;
+        let error = Status::from(api::Error::PermissionDenied);
+        let description = || format!("range:<{}>", describe::range(&range));
+        self.add(origin, user, Method::Watch, &prefix_of(&range), &error, description);
+    }
+
+    /// Logs the remaining counts, when the member stops.
+    pub(crate) fn flush(&self) {
+        let summaries = self.state.lock().counts.take_all();
+        summaries.iter().for_each(write_summary);
+    }
+
+    /// Logs or counts a refusal.
+    fn add(
+        self: &Arc<Self>,
+        origin: Origin,
+        user: &str,
+        method: Method,
+        prefix: &CommonPrefix,
+        error: &Status,
+        description: impl FnOnce() -> String,
+    ) -> Delay {
+        let address = match origin {
+            Origin::Address(address) => Some(address.ip()),
+            Origin::Unknown | Origin::Local => None,
+        };
+        let refusal = Refusal { user, address, method, prefix: prefix.as_bytes(), error };
+
+        let mut state = self.state.lock();
+        if let Counted::Repeated { delay } = state.counts.add(refusal, Instant::now().into_std()) {
+            if delay.is_zero() || !is_lasting(error) || state.delayed_calls >= DELAYED_CALLS_MAX {
+                return Delay::default();
+            }
+            state.delayed_calls += 1;
+            return Delay(Some(Box::new((delay, self.runtime.clone()))));
+        }
+        let was_reporting = std::mem::replace(&mut state.is_reporting, true);
+        drop(state);
+
+        if !was_reporting {
+            self.runtime.spawn(boxed(Arc::clone(self).report()));
+        }
+        write_line(origin, refusal, description());
+        Delay::default()
+    }
+
+    /// Logs the summaries until the table is empty.
+    async fn report(self: Arc<Self>) {
+        loop {
+            sleep(CHECK_PERIOD).await;
+            let (summaries, continues) = {
+                let mut state = self.state.lock();
+                let summaries = state.counts.take_due(Instant::now().into_std());
+                state.delayed_calls = 0;
+                state.is_reporting = !state.counts.is_empty();
+                (summaries, state.is_reporting)
+            };
+
+            summaries.iter().for_each(write_summary);
+            if !continues {
+                return;
+            }
+        }
+    }
+}
+
+/// The time for which the error of a refused call must wait. The default is none.
+#[derive(Default)]
+pub(crate) struct Delay(Option<Box<(Duration, Handle)>>);
+
+impl Delay {
+    pub(crate) fn duration(&self) -> Option<Duration> {
+        self.0.as_ref().map(|delay| delay.0)
+    }
+
+    pub(crate) async fn wait(self) {
+        if let Some(duration) = self.duration() {
+            // Boxed, so that the futures of all calls need no memory for the timer.
+            boxed(sleep(duration)).await;
+        }
+    }
+
+    /// Calls `respond` after the delay. Works on any thread, and never blocks.
+    pub(crate) fn then(self, respond: impl FnOnce() + Send + 'static) {
+        let Some(delay) = self.0 else { return respond() };
+        let (duration, runtime) = *delay;
+        runtime.spawn(boxed(async move {
+            sleep(duration).await;
+            respond();
+        }));
+    }
 }
 
 /// Returns true for the read of `etcdctl endpoint health`.
@@ -133,46 +263,60 @@ pub(super) fn is_health_check(range: &RangeRequest) -> bool {
     range.key == "health" && range.range_end.is_empty()
 }
 
-fn write_line(
-    origin: Origin,
-    method: Method,
-    error: &Status,
-    user: impl FnOnce() -> String,
-    description: impl FnOnce() -> String,
-) {
-    let Some(cause) = Cause::of(error) else { return };
-    if !OFFERED_LINES.lock().admit(Instant::now()) {
-        return;
+/// Returns true if the next attempt will probably fail too. An overloaded member needs the memory of its refused calls
+/// back at once, and a request that is too large may not have been read completely.
+fn is_lasting(error: &Status) -> bool {
+    match Cause::of(error) {
+        Some(Cause::Permission) => error.message != api::Error::AuthOldRevision.text(),
+        Some(Cause::Limit) => {
+            rule_error::limit_of(error).is_some() || error.message == api::Error::NoSpace.text()
+        }
+        Some(Cause::Lease) => true,
+        Some(Cause::Size) | None => false,
     }
+}
+
+fn prefix_of(request: &impl Footprint) -> CommonPrefix {
+    let mut prefix = CommonPrefix::default();
+    request.visit(&mut |touch| {
+        if !matches!(touch, Touch::Leases | Touch::Lease(..)) {
+            let (key, range_end) = touch.range();
+            prefix.add(key, range_end);
+        }
+    });
+    prefix
+}
+
+fn write_line(origin: Origin, refusal: Refusal<'_>, description: String) {
+    let Refusal { user, method, error, .. } = refusal;
     // Compat: the message, `request` and `error` are etcd's, which logs this line only for entries of the raft log.
     // Manual (clients): The member has refused a request of the client `remote`.
     // Remedy: See [Find out why a request was refused](troubleshooting.md#find-out-why-a-request-was-refused).
     tracing::warn!(
         remote = origin.text(),
-        user = shortened(user()),
+        user = shortened(user.to_owned()),
         method = method.short_name(),
-        request = shortened(description()),
-        cause = cause.name(),
+        request = shortened(description),
+        cause = Cause::of(error).map(Cause::name),
         limit = rule_error::limit_of(error),
         error = &*error.message,
         "failed to apply request"
     );
 }
 
-/// The refusals of the process in the current second.
-struct OfferedLines {
-    start: Option<Instant>,
-    count: u64,
-}
-
-impl OfferedLines {
-    fn admit(&mut self, now: Instant) -> bool {
-        if self.start.is_none_or(|start| now - start >= Duration::from_secs(1)) {
-            *self = Self { start: Some(now), count: 0 };
-        }
-        self.count += 1;
-        self.count <= OFFERED_LINES_MAX
-    }
+fn write_summary(summary: &Summary) {
+    let prefix = summary.prefix.as_deref().map(String::from_utf8_lossy);
+    // Manual (clients): The member has refused `count` further requests like one that it has logged.
+    // Remedy: See [Find out why a request was refused](troubleshooting.md#find-out-why-a-request-was-refused).
+    tracing::warn!(
+        remote = summary.address.map(|address| address.to_string()),
+        user = summary.user.as_deref(),
+        method = summary.method,
+        prefix = prefix.as_deref(),
+        error = summary.error.as_deref(),
+        count = summary.count,
+        "refused further requests"
+    );
 }
 
 fn shortened(mut text: String) -> String {
@@ -184,15 +328,4 @@ fn shortened(mut text: String) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_flood_offers_the_same_number_of_lines_in_each_second() {
-        let (mut lines, start) = (OfferedLines { start: None, count: 0 }, Instant::now());
-        let admitted = [0, 999, 1000].map(|millis| {
-            (0..5000).filter(|_| lines.admit(start + Duration::from_millis(millis))).count()
-        });
-        assert_eq!(admitted, [1000, 0, 1000]);
-    }
-}
+mod tests;

@@ -5,21 +5,25 @@ use crate::call::budget::{
 };
 use crate::call::caller::Caller;
 use crate::call::connection::Connection;
+use crate::call::refusals::Refusals;
 use crate::call::response_size::ResponseSize;
 use crate::call::sending_on::SendingOn;
 use crate::call::slow_requests::SlowRequestLog;
 use crate::call::usage_requests::UsageRequests;
+use crate::limits::client_connections_max;
 use crate::methods::Method;
 use crate::overload::effects::Effects;
 use crate::overload::freezes::Freezes;
 use crate::overload::rules::{Reservation, Rules};
 use crate::overload::space_queue::SpaceQueue;
+use crate::overload::tenants::Capacity;
 use crate::overload::write_window::WriteWindow;
 use crate::status::status;
 use crate::vitals::Vitals;
 use grpc::{Code, Status};
 use http2::Turns;
 use server::{Headers, Identity, Server};
+use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -32,6 +36,24 @@ const COLD_READS_MAX: usize = 64;
 /// The resources that all calls share. Clones are cheap.
 #[derive(Clone)]
 pub(crate) struct Resources {
+    shared: Arc<SharedResources>,
+    /// Whether the writes are the steps of an undo.
+    pub(crate) is_undo: bool,
+    /// Requests that read or write keys are logged if they take longer than this
+    /// (`--warning-unary-request-duration`).
+    slow_request_threshold: Duration,
+}
+
+impl Deref for Resources {
+    type Target = SharedResources;
+
+    fn deref(&self) -> &SharedResources {
+        &self.shared
+    }
+}
+
+/// The part of [`Resources`] that is the same for a client's calls and for inner ones.
+pub(crate) struct SharedResources {
     pub(crate) server: Server,
     budget: Budget,
     pub(crate) writes: Arc<WriteWindow>,
@@ -40,11 +62,10 @@ pub(crate) struct Resources {
     /// Set by a member with ports.
     pub(crate) vitals: Arc<OnceLock<Arc<Vitals>>>,
     pub(crate) rules: Arc<Rules>,
-    pub(crate) freezes: Arc<Freezes>,
-    /// Whether the writes are the steps of an undo.
-    pub(crate) is_undo: bool,
+    pub(crate) freezes: Freezes,
     pub(crate) sending_on: Arc<SendingOn>,
     pub(crate) effects: Arc<Effects>,
+    pub(crate) refusals: Arc<Refusals>,
     /// Creates the `ResponseHeader` of responses.
     pub(crate) headers: Headers,
     /// A semaphore that limits the number of large reads that run at the same time. A turn is one of its permits.
@@ -54,9 +75,6 @@ pub(crate) struct Resources {
     pub(crate) usage: Usage,
     /// The state for requests to Quorate's gRPC service `Usage`, which read the statistics in `usage`.
     pub(crate) usage_requests: Arc<UsageRequests>,
-    /// Requests that read or write keys are logged if they take longer than this
-    /// (`--warning-unary-request-duration`).
-    slow_request_threshold: Duration,
 }
 
 /// A response, with its share of the memory budget if it is large.
@@ -85,15 +103,20 @@ impl Resources {
         let headers = server.headers();
         let slow_request_threshold = server.config().requests.warning_request;
         let (runtime, usage_requests) = (Handle::current(), Arc::default());
-        Self {
+        let capacity = Capacity {
+            connections: client_connections_max(),
+            watches: budget.watches().capacity(),
+            quota_bytes: server.config().store.quota_bytes,
+        };
+        let shared = SharedResources {
             sending_on: Arc::new(SendingOn::new()),
             writes: WriteWindow::new(budget.waiting_writes_bytes()),
             space_queue: Arc::new(SpaceQueue::new(budget.waiting_writes_bytes())),
             cold_reads: Arc::new(Semaphore::new(COLD_READS_MAX)),
             vitals: Arc::default(),
-            rules: Arc::new(Rules::new(server.clone(), Arc::clone(&effects))),
-            freezes: Arc::default(),
-            is_undo: false,
+            rules: Arc::new(Rules::new(server.clone(), Arc::clone(&effects), capacity)),
+            freezes: Freezes::default(),
+            refusals: Arc::new(Refusals::new(runtime.clone())),
             effects,
             server,
             budget,
@@ -102,8 +125,8 @@ impl Resources {
             runtime,
             usage,
             usage_requests,
-            slow_request_threshold,
-        }
+        };
+        Self { shared: Arc::new(shared), is_undo: false, slow_request_threshold }
     }
 
     /// Returns resources for the requests that the server makes itself to execute a client's call, such as the

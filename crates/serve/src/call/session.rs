@@ -7,9 +7,11 @@
 
 mod monitor;
 
+use crate::call::budget::RequestMemory;
 use crate::call::encode::CallResponse;
 use crate::call::gate::Call;
 use crate::call::request_queue::RequestQueue;
+use crate::overload::footprint::Footprint;
 use crate::status::malformed_on_stream;
 use bytes::Bytes;
 use grpc::{Code, Status};
@@ -43,7 +45,7 @@ pub(crate) trait ResponseSink: Clone + Send + Sync + 'static {
 
 /// The implementation of a method with a stream of requests.
 pub(crate) trait StreamMethod: Send + Sync + 'static {
-    type Request: Message + Default + 'static;
+    type Request: Footprint + Message + Default + 'static;
 
     /// Whether the call ends after the response to the client's last request.
     const ENDS_WITH_REQUESTS: bool;
@@ -82,6 +84,8 @@ pub(crate) struct Session<M: StreamMethod, S: ResponseSink> {
     sink: S,
     /// The requests for the task; `None` as long as no request had to wait.
     queue: Option<RequestQueue<M::Request, S::Pause>>,
+    /// Counts the requests in the queue, and moves to it. `None` for renewals, which the budget must never reject.
+    memory: Option<Box<RequestMemory>>,
     /// The stream has ended with an error. Requests can arrive until the client knows this, and are ignored.
     has_failed: bool,
     /// Runs [`StreamMethod::run`], and ends the stream when the client should move to another member.
@@ -102,13 +106,20 @@ impl<M: StreamMethod, S: ResponseSink> Session<M, S> {
                 sink.end(error);
             })
         };
-        Self { method, sink, queue: None, has_failed: false, monitor: Some(monitor) }
+        Self::new(call, method, sink, monitor)
     }
 
     /// Like [`Session::open`], but without a task for this stream. Only for methods without [`StreamMethod::run`].
     pub(crate) fn open_shared(call: Call<'_>, sink: S, monitor: &mut SharedMonitor<S>) -> Self {
         let (method, monitor) = (Arc::new(M::open(call, &sink)), monitor.add(call, sink.clone()));
-        Self { method, sink, queue: None, has_failed: false, monitor: Some(monitor) }
+        Self::new(call, method, sink, monitor)
+    }
+
+    fn new(call: Call<'_>, method: Arc<M>, sink: S, monitor: Monitor<S>) -> Self {
+        // A request that owns no memory is not larger than its message, which the window of the stream limits.
+        let memory = std::mem::needs_drop::<M::Request>()
+            .then(|| Box::new(call.resources().budget().for_request(&call.caller().connection)));
+        Self { method, sink, queue: None, memory, has_failed: false, monitor: Some(monitor) }
     }
 
     pub(crate) fn message(&mut self, message: Bytes) {
@@ -116,7 +127,12 @@ impl<M: StreamMethod, S: ResponseSink> Session<M, S> {
             return;
         }
         let bytes = message.len();
-        let Ok(request) = M::Request::decode(message) else {
+        let request = match self.queue {
+            // The fields are copied, because a slice of the message would keep a whole read buffer in the queue.
+            Some(_) => M::Request::decode(&message[..]),
+            None => M::Request::decode(message),
+        };
+        let Ok(request) = request else {
             return self.receive_failed(malformed_on_stream());
         };
         let waiting = match self.queue {
@@ -124,8 +140,14 @@ impl<M: StreamMethod, S: ResponseSink> Session<M, S> {
             None => self.method.try_handle(request, &self.sink),
         };
         if let Some(request) = waiting {
-            let start = || Self::start_task(Arc::clone(&self.method), self.sink.clone());
-            self.queue.get_or_insert_with(start).push(request, bytes, || self.sink.pause());
+            let start = || {
+                Self::start_task(Arc::clone(&self.method), self.sink.clone(), self.memory.take())
+            };
+            let pushed =
+                self.queue.get_or_insert_with(start).push(request, bytes, || self.sink.pause());
+            if let Err(error) = pushed {
+                self.receive_failed(error);
+            }
         }
     }
 
@@ -155,8 +177,12 @@ impl<M: StreamMethod, S: ResponseSink> Session<M, S> {
         self.method.sent(response);
     }
 
-    fn start_task(method: Arc<M>, sink: S) -> RequestQueue<M::Request, S::Pause> {
-        let (queue, mut waiting) = RequestQueue::<M::Request, S::Pause>::new();
+    fn start_task(
+        method: Arc<M>,
+        sink: S,
+        memory: Option<Box<RequestMemory>>,
+    ) -> RequestQueue<M::Request, S::Pause> {
+        let (queue, mut waiting) = RequestQueue::<M::Request, S::Pause>::new(memory);
         tokio::spawn(boxed(async move {
             while let Some(requests) = waiting.next(M::BATCH_MAX).await {
                 if sink.is_closed() {

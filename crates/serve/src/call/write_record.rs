@@ -6,19 +6,19 @@ use crate::call::budget::MemoryShare;
 use crate::call::caller::Caller;
 use crate::call::connection::Connection;
 use crate::call::count::{CountedWrite, sender};
-use crate::call::refusals;
+use crate::call::refusals::{Delay, Refusals};
 use crate::call::request::Request;
 use crate::call::resources::Resources;
 use crate::call::response_size::ResponseSize;
 use crate::call::slow_requests::{RequestDetails, SlowRequestLog};
 use crate::methods::Method;
-use crate::overload::changes::PossibleChanges;
+use crate::overload::footprint::Footprint;
 use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{InternalRaftRequest, RequestHeader, ResponseHeader};
 use apply::Reply;
 use bytes::Bytes;
 use grpc::Status;
-use prost::Message as _;
+use prost::Message;
 use server::Identity;
 use server::metrics::StageTimes;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use usage::{Client, Sender, Usage};
 
 /// A request that changes keys.
 pub(crate) trait Write:
-    CountedWrite<Response: WriteResponse + Send> + ResponseSize + PossibleChanges + Send + 'static
+    CountedWrite<Response: WriteResponse + Send> + ResponseSize + Footprint + Message + Send + 'static
 {
     const METHOD: Method;
 
@@ -59,6 +59,7 @@ pub(crate) struct WriteRecord {
     /// most requests need not clone the shared handle.
     usage: Option<Usage>,
     slow_log: SlowRequestLog,
+    refusals: Arc<Refusals>,
 }
 
 impl WriteRecord {
@@ -74,7 +75,8 @@ impl WriteRecord {
             audit.check_log_writable()?;
         }
         let usage = connection.usage.is_none().then(|| resources.usage.clone());
-        Ok(Self { slow_log: resources.slow_log(method, &connection), connection, usage })
+        let refusals = Arc::clone(&resources.refusals);
+        Ok(Self { slow_log: resources.slow_log(method, &connection), connection, usage, refusals })
     }
 
     pub(crate) fn proposed(
@@ -90,14 +92,14 @@ impl WriteRecord {
 
     /// Records a completed request in the request statistics, the log of slow requests and the audit log. `data` is
     /// its encoded `InternalRaftRequest`, whose header names the user. `took` is the duration of the request, and
-    /// `stages` has the time in each stage if the request was applied and was slow.
+    /// `stages` has the time in each stage if the request was applied and was slow. Returns the delay of an error.
     pub(crate) fn completed<W: Write>(
         &self,
         took: Duration,
         stages: Option<&StageTimes>,
         data: &Bytes,
         result: Result<&W::Response, &Status>,
-    ) {
+    ) -> Delay {
         let is_slow = self.slow_log.is_slow(took);
         // The statistics count a request when it is proposed (`Resources::count_write`), and that count includes the
         // work for one deleted key. Each further deleted key counts separately. Only the response has their number.
@@ -106,12 +108,13 @@ impl WriteRecord {
             self.count_more::<W>(data, is_slow, more_deleted);
         }
         self.slow_log.log_write(took, stages, || W::slow_log_details(data, result.ok()));
-        if let Err(error) = result {
-            refusals::log_entry(self.connection.origin(), W::METHOD, data, error);
-        }
         if let Some(audit) = &self.connection.audit {
             let result = result.map(|response| response as &dyn WriteResponse);
             audit.write_completed(W::METHOD, data, result);
+        }
+        match result {
+            Ok(_) => Delay::default(),
+            Err(error) => self.refusals.log_entry(self.connection.origin(), W::METHOD, data, error),
         }
     }
 

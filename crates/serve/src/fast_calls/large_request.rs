@@ -1,10 +1,13 @@
 //! Keeps the window of a large request closed until the request has a share of the memory budget. The other calls of
 //! its connection continue.
 
+use crate::call::budget::{SMALL_REQUEST_BYTES, hold_during};
 use crate::call::encode::CallResponse;
 use crate::call::gate::Gate;
 use grpc::Status;
 use http2::Responder;
+use std::future::pending;
+use std::pin::pin;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
@@ -21,20 +24,22 @@ impl LargeRequest {
         responder: Responder<CallResponse>,
         len: usize,
     ) -> Result<Self, Status> {
-        let budget = gate.resources().budget().clone();
-        let mut ticket = budget.reserve_request(&gate.client().connection, len as u64)?;
-        let pause = (!ticket.is_granted()).then(|| responder.pause());
+        let mut memory = gate.resources().budget().for_request(&gate.client().connection);
+        memory.request_share(len, SMALL_REQUEST_BYTES)?;
+        let pause = memory.must_wait().then(|| responder.pause());
+
         let (receiving, received) = oneshot::channel();
         let task = gate.resources().runtime.spawn(async move {
-            ticket.granted().await;
+            memory.granted().await;
             drop(pause);
             tokio::select! {
                 biased;
-                // A client that does not read its response must not keep the share either.
-                _ = received => drop(budget.request_overdue().await),
+                _ = received => {}
                 // The last bytes can arrive at this moment, so the outcome is unknown.
-                _ = budget.request_overdue() => responder.finish(api::Error::Timeout.into()),
+                () = memory.overdue() => return responder.finish(api::Error::Timeout.into()),
             }
+            // A client that does not read its response must not keep the share either.
+            hold_during(Some(memory), pin!(pending::<()>())).await;
         });
         Ok(Self { task: task.abort_handle(), receiving: Some(receiving) })
     }

@@ -10,6 +10,7 @@
 mod large_request;
 mod unary;
 
+use crate::call::budget::{RequestMemory, SMALL_REQUEST_BYTES, UNCOUNTED_BYTES, growth};
 use crate::call::caller::Caller;
 use crate::call::encode::CallResponse;
 use crate::call::gate::{Call, CallRecord, Entered, Gate};
@@ -43,13 +44,13 @@ pub(crate) struct Calls {
 pub(crate) struct FastCall {
     record: CallRecord,
     kind: Kind,
+    /// Counts an unfinished message, or the growth of a transaction by decoding. Most calls have neither.
+    memory: Option<Box<RequestMemory>>,
 }
 
 enum Kind {
     Unary(Responder),
     Large(Responder, LargeRequest),
-    /// A large request that had no memory.
-    Rejected,
     KeepAlive(Session<KeepAlive, Responder>),
     Watch(Session<Watch, Responder>),
 }
@@ -62,6 +63,10 @@ impl Calls {
             renewals: SharedMonitor::new(),
             wide_window: None,
         }
+    }
+
+    fn new_memory(&self) -> Box<RequestMemory> {
+        Box::new(self.gate.resources().budget().for_request(&self.gate.client().connection))
     }
 
     /// Decodes the request of a unary call, and passes it through the gate to `execute`.
@@ -79,7 +84,7 @@ impl Calls {
         };
         match self.gate.enter(record, for_gate(&request)) {
             Ok(call) => call.run(move |call| execute(call, request, responder)),
-            Err(status) => responder.finish(status),
+            Err(status) => record.take_refusal_delay().then(move || responder.finish(status)),
         }
     }
 }
@@ -100,7 +105,8 @@ impl Handler for Calls {
             return Route::Service;
         }
         if method.is_unary() {
-            return Route::Unary(FastCall { record, kind: Kind::Unary(responder.clone()) });
+            let kind = Kind::Unary(responder.clone());
+            return Route::Unary(FastCall { record, kind, memory: None });
         }
         let kind =
             match self.gate.enter(&mut record, Request::Stream).map(Entered::authorize_by_keys) {
@@ -117,18 +123,18 @@ impl Handler for Calls {
                     return Route::Reject(status);
                 }
             };
-        Route::Streaming(FastCall { record, kind })
+        Route::Streaming(FastCall { record, kind, memory: None })
     }
 
-    fn message(&mut self, FastCall { record, kind }: &mut FastCall, message: Bytes) {
+    fn message(&mut self, FastCall { record, kind, memory }: &mut FastCall, message: Bytes) {
         self.gate.received(record, message.len());
+        *memory = None;
         let responder = match kind {
             Kind::Unary(responder) => responder.clone(),
             Kind::Large(responder, request) => {
                 request.received();
                 responder.clone()
             }
-            Kind::Rejected => return,
             Kind::KeepAlive(session) => return session.message(message),
             Kind::Watch(session) => return session.message(message),
         };
@@ -137,6 +143,14 @@ impl Handler for Calls {
                 self.start(record, message, responder, unary::put, |put| Request::Put(put))
             }
             Method::Txn => {
+                // The other unary requests have no lists.
+                let growth = growth(Method::Txn, &message);
+                if growth > 0
+                    && let Err(status) = memory.insert(self.new_memory()).count(growth)
+                {
+                    self.gate.message_refused(record, &status);
+                    return responder.finish(status);
+                }
                 self.start(record, message, responder, unary::txn, |txn| Request::Txn(txn))
             }
             Method::Range => {
@@ -148,19 +162,21 @@ impl Handler for Calls {
         }
     }
 
-    fn large_message_started(&mut self, call: &mut FastCall, len: usize) {
-        if let Kind::Unary(responder) = std::mem::replace(&mut call.kind, Kind::Rejected) {
-            match LargeRequest::start(&self.gate, responder.clone(), len) {
-                Ok(request) => call.kind = Kind::Large(responder, request),
-                Err(status) => {
-                    self.gate.message_refused(&call.record, &status);
-                    responder.finish(status);
-                }
-            }
+    fn message_started(&mut self, call: &mut FastCall, len: usize) -> Result<(), Status> {
+        if let Kind::Unary(responder) = &call.kind
+            && len > SMALL_REQUEST_BYTES
+        {
+            let responder = responder.clone();
+            let request = LargeRequest::start(&self.gate, responder.clone(), len)?;
+            call.kind = Kind::Large(responder, request);
+        } else if len > UNCOUNTED_BYTES {
+            call.memory.insert(self.new_memory()).count(len)?;
         }
+        Ok(())
     }
 
     fn message_rejected(&mut self, call: &mut FastCall, status: &Status) {
+        call.memory = None;
         self.gate.message_refused(&call.record, status);
     }
 
@@ -175,7 +191,7 @@ impl Handler for Calls {
         match &mut call.kind {
             Kind::KeepAlive(session) => session.half_closed(),
             Kind::Watch(session) => session.half_closed(),
-            Kind::Unary(_) | Kind::Large(..) | Kind::Rejected => {}
+            Kind::Unary(_) | Kind::Large(..) => {}
         }
     }
 

@@ -2,7 +2,9 @@
 //! status.
 
 use crate::body::{Body, Response};
+use crate::call::budget::{RequestMemory, SMALL_REQUEST_BYTES};
 use crate::grpc::handler::{Messages, Replies, Reply};
+use crate::methods::Method;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
 use grpc::{Code, MessageReader, PREFIX_LEN, Status, gzip};
@@ -29,26 +31,9 @@ pub(crate) fn is_compressed(head: &HeaderMap) -> Result<bool, Status> {
     gzip::is_announced(encoding)
 }
 
-/// Returns the messages of a request, with at most `max` bytes each. Compat: the error for an
-/// incomplete message has different codes in unary and streaming calls.
-pub(crate) fn messages(body: Body, gzip_announced: bool, max: usize, is_unary: bool) -> Messages {
-    let incomplete_code = if is_unary { Code::Unknown } else { Code::Internal };
-    let reader = RequestReader {
-        body,
-        message_reader: MessageReader::default(),
-        data: Bytes::new(),
-        gzip_announced,
-        max,
-        incomplete_code,
-    };
-    let messages = stream::try_unfold(reader, |mut reader| async {
-        Ok(reader.next().await?.map(|message| (message, reader)))
-    });
-    messages.boxed()
-}
-
-/// Reads the messages of a request.
-struct RequestReader {
+/// Reads the messages of a request, within the memory budget.
+pub(crate) struct RequestReader {
+    method: Method,
     body: Body,
     message_reader: MessageReader,
     /// Received data that was not processed yet.
@@ -57,31 +42,110 @@ struct RequestReader {
     gzip_announced: bool,
     /// The maximum length of a message, in bytes.
     max: usize,
-    /// The code of the error if the body ends within a message.
-    incomplete_code: Code,
+    memory: RequestMemory,
 }
 
 impl RequestReader {
+    pub(crate) fn new(
+        method: Method,
+        body: Body,
+        gzip_announced: bool,
+        max: usize,
+        memory: RequestMemory,
+    ) -> Self {
+        let message_reader = MessageReader::default();
+        Self { method, body, message_reader, data: Bytes::new(), gzip_announced, max, memory }
+    }
+
+    /// Returns the messages. If the method has only one, waits for it, and also returns its memory.
+    pub(crate) async fn messages(mut self) -> (Messages, Option<RequestMemory>) {
+        if self.method.has_request_stream() {
+            return (self.into_stream(), None);
+        }
+
+        let message = self.only_message().await.transpose();
+        (stream::iter(message).boxed(), Some(self.memory))
+    }
+
+    fn into_stream(self) -> Messages {
+        let messages = stream::try_unfold(self, |mut reader| async {
+            Ok(reader.next().await?.map(|message| (message, reader)))
+        });
+        messages.boxed()
+    }
+
+    async fn only_message(&mut self) -> Result<Option<Bytes>, Status> {
+        let Some(message) = self.next().await? else { return Ok(None) };
+        self.memory.received(self.method, &message).await?;
+        Ok(Some(message))
+    }
+
     /// Returns the next message, or `None` at the end of the request. After an error, no more
     /// messages can be read.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
-            let (data, gzip_announced) = (&mut self.data, self.gzip_announced);
-            if let Some(message) =
-                self.message_reader.next_message(data, gzip_announced, self.max)?
-            {
-                return Ok(Some(message));
+            let mut is_compressed = false;
+            let keep_compressed = |message| {
+                is_compressed = true;
+                Ok(message)
+            };
+            let message = self.message_reader.next_message_with(
+                &mut self.data,
+                self.gzip_announced,
+                self.max,
+                keep_compressed,
+            )?;
+            match message {
+                Some(message) if is_compressed => return self.decompress(&message).await.map(Some),
+                Some(message) => return Ok(Some(message)),
+                None => {}
             }
-            match self.body.frame().await {
+
+            let len = self.message_reader.announced_len();
+            let frame = if self.method.has_request_stream() {
+                self.memory.count(len)?;
+                self.body.frame().await
+            } else {
+                // A second wait, for the decompression, would put the whole message into the backlog.
+                let is_large = len > SMALL_REQUEST_BYTES;
+                let len = if is_large && self.gzip_announced {
+                    self.decompression_bytes(len)
+                } else {
+                    len
+                };
+                self.memory.next_frame(&mut self.body, len).await?
+            };
+            match frame {
                 // Requests have no trailers in gRPC.
                 Some(Ok(frame)) => self.data = frame.into_data().unwrap_or_default(),
+                // Compat: unary and streaming calls have different codes.
                 None if self.message_reader.is_incomplete() => {
-                    return Err(Status::new(self.incomplete_code, "unexpected EOF"));
+                    let code = if self.method.is_unary() { Code::Unknown } else { Code::Internal };
+                    return Err(Status::new(code, "unexpected EOF"));
                 }
                 // If the client has disconnected, the request ends here.
                 None | Some(Err(_)) => return Ok(None),
             }
         }
+    }
+
+    /// Decompresses a message. The only one of a call first waits for a share if it is large, which only the
+    /// decompression shows.
+    async fn decompress(&mut self, message: &[u8]) -> Result<Bytes, Status> {
+        if !self.method.has_request_stream() && self.max > SMALL_REQUEST_BYTES {
+            match gzip::decompress(message, SMALL_REQUEST_BYTES) {
+                Err(error) if error.code == Code::ResourceExhausted => {}
+                result => return result,
+            }
+            let bytes = self.decompression_bytes(message.len());
+            self.memory.reserve(bytes, message.len()).await?;
+        }
+        gzip::decompress(message, self.max)
+    }
+
+    /// Returns the memory for a compressed message of `len` bytes and its content.
+    fn decompression_bytes(&self, len: usize) -> usize {
+        self.memory.at_most_budget(len.saturating_add(self.max)).max(len)
     }
 }
 
@@ -185,13 +249,19 @@ mod tests {
         KeyValue { key: key.into(), ..KeyValue::default() }
     }
 
+    async fn messages(body: Body, gzip_announced: bool, max: usize, is_unary: bool) -> Messages {
+        let method = if is_unary { Method::Put } else { Method::Watch };
+        let reader = RequestReader::new(method, body, gzip_announced, max, RequestMemory::plenty());
+        reader.messages().await.0
+    }
+
     /// Reads the messages of a streaming call from `bytes`, which arrive in pieces of `size` bytes. A message may have
     /// at most 60 bytes.
     async fn read(bytes: &[u8], size: usize, gzip_announced: bool) -> Vec<Result<Bytes, Status>> {
         let pieces: Vec<_> =
             bytes.chunks(size).map(|piece| Ok::<_, Infallible>(piece.to_vec().into())).collect();
         let body = in_parts(stream::iter(pieces));
-        messages(body, gzip_announced, 60, false).collect().await
+        messages(body, gzip_announced, 60, false).await.collect().await
     }
 
     #[tokio::test]
@@ -258,9 +328,9 @@ mod tests {
             assert_eq!(found, [Ok("x".into()), Err(Status::new(code, text))]);
         }
         for (is_unary, code) in [(true, Code::Unknown), (false, Code::Internal)] {
-            assert_eq!(messages(Body::empty(), false, 60, is_unary).next().await, None);
+            assert_eq!(messages(Body::empty(), false, 60, is_unary).await.next().await, None);
             let part = whole(&b"\0\0\0\0\x02a"[..]);
-            let part = messages(part, false, 60, is_unary).next().await;
+            let part = messages(part, false, 60, is_unary).await.next().await;
             assert_eq!(part, Some(Err(Status::new(code, "unexpected EOF"))));
         }
     }

@@ -44,7 +44,8 @@ pub(crate) async fn execute(
                 Ok(request) => handler(&mut call, request).await,
                 Err(error) => Err(error),
             };
-            call.executed(&reply, Reply::to_vec);
+            let delay = call.executed(&reply, Reply::to_vec);
+            delay.wait().await;
             let reply = reply?;
             call.sent(reply.encoded_len());
             call.close(Code::Ok);
@@ -52,7 +53,8 @@ pub(crate) async fn execute(
         }
         Handler::Stream(handler) => {
             let responses = handler(&mut call, requests).await;
-            call.executed(&responses, |_| Vec::new());
+            let delay = call.executed(&responses, |_| Vec::new());
+            delay.wait().await;
             let mut open = Some((call, responses?));
             let replies = stream::poll_fn(move |context| {
                 let Some((call, responses)) = &mut open else { return Poll::Ready(None) };

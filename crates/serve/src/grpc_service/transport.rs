@@ -5,7 +5,7 @@
 //! case, this module serves all calls, including the frequent ones.
 
 use crate::body::{Body, BoxError};
-use crate::call::budget::keep_share_until_sent;
+use crate::call::budget::{hold_during, keep_share_until_sent};
 use crate::call::caller::Caller;
 use crate::grpc::OVERHEAD_BYTES;
 use crate::grpc::errors::{self, ContentType};
@@ -20,6 +20,7 @@ use grpc::{Code, Status};
 use http::{Request, Response};
 use std::convert::Infallible;
 use std::future::ready;
+use std::pin::pin;
 use std::task::{Context, Poll};
 use tower_service::Service;
 
@@ -52,9 +53,13 @@ impl GrpcService {
         };
         let is_compressed = framing::is_compressed(&head.headers)?;
         let limit = self.resources.server().config().requests.max_request_bytes + OVERHEAD_BYTES;
-        let requests = framing::messages(body, is_compressed, limit, method.is_unary());
+        let memory = self.resources.budget().for_request(&caller.connection);
+        let reader = framing::RequestReader::new(method, body, is_compressed, limit, memory);
+        let (requests, memory) = reader.messages().await;
+        let call = pin!(self.call(method, &head.headers, caller, requests));
+
         // A large response has a share of the memory budget (`budget.rs`), which must be kept until it is sent.
-        let (replies, share) = match self.call(method, &head.headers, caller, requests).await? {
+        let (replies, share) = match hold_during(memory, call).await? {
             CallReplies::One(mut reply) => {
                 let share = reply.share.take();
                 (stream::once(ready(Ok(reply))).boxed(), share)

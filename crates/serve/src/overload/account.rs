@@ -37,7 +37,7 @@ pub(crate) struct Sender<'a> {
     pub user: &'a str,
 }
 
-pub(super) fn hash(value: impl Hash) -> u64 {
+pub(crate) fn hash(value: impl Hash) -> u64 {
     static HASHER: LazyLock<foldhash::fast::RandomState> = LazyLock::new(<_>::default);
     HASHER.hash_one(value)
 }
@@ -67,11 +67,13 @@ impl Account {
         Sender { account: self, user }
     }
 
+    /// Returns a hash of the identity.
+    pub(crate) fn identity(&self) -> u64 {
+        self.identity.load(Relaxed)
+    }
+
     pub(super) fn flow(&self) -> Flow {
-        Flow {
-            identity: self.identity.load(Relaxed),
-            connection: std::ptr::from_ref(self).addr() as u64,
-        }
+        Flow { identity: self.identity(), connection: std::ptr::from_ref(self).addr() as u64 }
     }
 
     pub(crate) fn demand(&self, cost: u64, waiting_bytes: u64) -> Demand {

@@ -1,17 +1,15 @@
-//! Rejects the writes to frozen prefixes, also those of root. The end of a lease still deletes its keys.
+//! The frozen prefixes of a member. `call/border.rs` rejects their changes.
 
-use super::changes::{Change, PossibleChanges};
-use super::rule_error;
 use crate::status::read_status;
 use bytes::Bytes;
-use grpc::{Code, Status};
+use grpc::Status;
 use mvcc::{RangeQuery, Read as _};
 use parking_lot::Mutex;
-use server::{Identity, Server};
+use server::Server;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use usage::PrefixMap;
-use usage::reserved::{self, FREEZES, FREEZES_END, Freeze};
+use usage::reserved::{FREEZES, FREEZES_END, Freeze};
 
 /// The freezes in a member's store.
 #[derive(Default)]
@@ -21,44 +19,24 @@ pub(crate) struct Freezes {
     loaded: Mutex<(u64, Arc<PrefixMap<Frozen>>)>,
 }
 
-struct Frozen {
-    cause: Freeze,
-    message: String,
+pub(crate) struct Frozen {
+    pub prefix: Bytes,
+    pub cause: Freeze,
+    /// The text of a rejection, with the reason.
+    pub message: String,
 }
 
 impl Freezes {
+    /// Returns `None` if there is no freeze.
     #[inline]
-    pub(crate) fn check(
+    pub(crate) fn current_if_any(
         &self,
         server: &Server,
-        request: &impl PossibleChanges,
-        identity: &Identity,
-        is_undo: bool,
-    ) -> Result<(), Status> {
+    ) -> Result<Option<Arc<PrefixMap<Frozen>>>, Status> {
         if server.rules_version() == self.empty_version.load(Relaxed) {
-            return Ok(());
+            return Ok(None);
         }
-        let (freezes, mut result) = (self.current(server)?, Ok(()));
-        let passes = |frozen: &Frozen| {
-            is_undo
-                && frozen.cause == Freeze::Tenant
-                && server.auth().check_admin(identity.info()).is_ok()
-        };
-        request.visit(&mut |change: Change<'_>| {
-            let (key, range_end) = change.range();
-            let frozen = freezes.overlapping(key, range_end).find(|frozen| !passes(frozen));
-            if let Some(frozen) = frozen.filter(|_| !reserved::contains(key, range_end)) {
-                // The reason is not for other tenants.
-                result = Err(match server.auth().check_write(identity.info(), key, range_end) {
-                    Ok(()) => rule_error::new(
-                        Status::new(Code::FailedPrecondition, frozen.message.clone()),
-                        "freeze",
-                    ),
-                    Err(denied) => denied.into(),
-                });
-            }
-        });
-        result
+        Ok(Some(self.current(server)?).filter(|freezes| !freezes.is_empty()))
     }
 
     fn current(&self, server: &Server) -> Result<Arc<PrefixMap<Frozen>>, Status> {
@@ -72,7 +50,8 @@ impl Freezes {
                 let (cause, prefix) = Freeze::parse(&kv.key)?;
                 let reason = String::from_utf8_lossy(&kv.value);
                 let message = format!("the prefix {} is frozen: {reason}", go::quote(prefix));
-                Some((Bytes::copy_from_slice(prefix), Frozen { cause, message }))
+                let prefix = Bytes::copy_from_slice(prefix);
+                Some((prefix.clone(), Frozen { prefix, cause, message }))
             });
             *loaded = (version, Arc::new(freezes.collect()));
             if loaded.1.is_empty() {

@@ -42,7 +42,7 @@ struct Violation {
 }
 
 /// Adds the name of a limit, such as "bytes of prefix /a/".
-pub(super) fn new(status: Status, limit: &str) -> Status {
+pub(crate) fn new(status: Status, limit: &str) -> Status {
     let failure = QuotaFailure { violation: Violation { description: limit.to_owned() } };
     let any = Any { type_url: TYPE_URL.to_owned(), failure };
     let details = Details { code: status.code.into(), message: status.message.to_string(), any };

@@ -1,30 +1,21 @@
-//! The rules of one moment, indexed so that a request costs the same with thousands of them.
+//! The rules and tenants of one moment, indexed so that a request costs the same with thousands of them.
 
 use super::account::Sender;
-use super::rule_state::RuleState;
+use super::active_rule::ActiveRule;
+use super::tenants::{Tenant, Tenants};
+use api::mvccpb::KeyValue;
 use bytes::Bytes;
-use mvcc::KeyRange;
-use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use usage::PrefixMap;
-use usage::rule::{Rule, Target};
-
-pub(super) struct ActiveRule {
-    pub rule: Rule,
-    /// The text of its limits.
-    pub value: Bytes,
-    pub is_held: bool,
-    /// The end of the range of its prefix.
-    range_end: Bytes,
-    /// A new version of a rule continues with the state of the previous one.
-    pub state: Arc<Mutex<RuleState>>,
-}
+use usage::rule::{self, Rule, Target};
+use usage::tenant::{self, Description};
 
 #[derive(Default)]
-pub(super) struct RuleSet {
-    pub by_key: BTreeMap<Bytes, Arc<ActiveRule>>,
-    pub by_prefix: PrefixMap<Arc<ActiveRule>>,
+pub(crate) struct RuleSet {
+    pub tenants: Tenants,
+    pub(super) by_key: BTreeMap<Bytes, Arc<ActiveRule>>,
+    pub(super) by_prefix: PrefixMap<Arc<ActiveRule>>,
     by_user: HashMap<String, Arc<ActiveRule>>,
     by_certificate: HashMap<String, Arc<ActiveRule>>,
     of_addresses: Vec<Arc<ActiveRule>>,
@@ -32,7 +23,37 @@ pub(super) struct RuleSet {
 
 impl RuleSet {
     /// Returns the next set. `texts` has the value for the key of each rule, and whether the rule is held.
-    pub(super) fn updated(&self, texts: BTreeMap<Bytes, (Bytes, bool)>) -> Self {
+    /// `tenants` are the keys with their descriptions, and `defaults` is the rule that their own rules amend.
+    pub(super) fn updated(
+        &self,
+        mut texts: BTreeMap<Bytes, (Bytes, bool)>,
+        tenants: &[KeyValue],
+        defaults: &str,
+    ) -> Self {
+        let tenants = Vec::from_iter(tenants.iter().filter_map(|kv| {
+            let name = tenant::name_in_key(&kv.key)?;
+            let rule_key = Bytes::from(Target::Tenant(name.to_owned()).key());
+            let id = tenant::id(name, kv.create_revision)?;
+            Some((id, name, Description::parse(&kv.value)?, rule_key))
+        }));
+        for (.., rule_key) in &tenants {
+            let (value, _) = texts.entry(rule_key.clone()).or_default();
+            let amended = Bytes::from(rule::amended(defaults, &String::from_utf8_lossy(value)));
+            // A tenant keeps its border even if its rule is invalid.
+            let is_valid = Rule::parse(rule_key, &amended).is_ok();
+            *value = if is_valid { amended } else { defaults.to_owned().into() };
+        }
+
+        let mut set = self.with_rules(texts);
+        for (id, name, Description { prefix, .. }, rule_key) in tenants {
+            if let Some(rule) = set.by_key.get(&rule_key).cloned() {
+                set.tenants.insert(Tenant { id, name: name.to_owned(), prefix, rule });
+            }
+        }
+        set
+    }
+
+    fn with_rules(&self, texts: BTreeMap<Bytes, (Bytes, bool)>) -> Self {
         let (mut set, mut prefixes) = (Self::default(), Vec::new());
         for (key, (value, is_held)) in texts {
             let active = match self.by_key.get(&key) {
@@ -50,6 +71,7 @@ impl RuleSet {
             let shared = Arc::clone(&active);
             match &active.rule.target {
                 Target::Prefix(prefix) => prefixes.push((Bytes::from(prefix.clone()), shared)),
+                Target::Tenant(_) => {}
                 Target::User(name) => drop(set.by_user.insert(name.clone(), shared)),
                 Target::Certificate(name) => drop(set.by_certificate.insert(name.clone(), shared)),
                 Target::Address(_) | Target::Subnet(_) => set.of_addresses.push(shared),
@@ -60,49 +82,15 @@ impl RuleSet {
     }
 
     pub(super) fn has_rules_for_clients(&self) -> bool {
-        !(self.by_user.is_empty() && self.by_certificate.is_empty() && self.of_addresses.is_empty())
+        let has_names = !self.by_user.is_empty() || !self.by_certificate.is_empty();
+        has_names || !self.of_addresses.is_empty() || !self.tenants.is_empty()
     }
 
+    /// Returns the rules of a sender, except for that of its tenant.
     pub(super) fn of_sender(&self, sender: Sender<'_>) -> impl Iterator<Item = &ActiveRule> {
         let named =
             [self.by_certificate.get(&*sender.account.certificate), self.by_user.get(sender.user)];
         let of_address = self.of_addresses.iter().filter(move |active| active.applies_to(sender));
         of_address.chain(named.into_iter().flatten()).map(Arc::as_ref)
-    }
-}
-
-impl ActiveRule {
-    fn new(rule: Rule, value: &[u8], is_held: bool, old: Option<&Arc<Self>>) -> Self {
-        if let Some(old) = old.filter(|old| old.rule != rule) {
-            old.state.lock().restart(&rule);
-        }
-        let range_end = match &rule.target {
-            Target::Prefix(prefix) => client::prefix_end(prefix.as_bytes()),
-            _ => Bytes::new(),
-        };
-        let state = old.map(|old| Arc::clone(&old.state)).unwrap_or_default();
-        Self { rule, value: Bytes::copy_from_slice(value), is_held, range_end, state }
-    }
-
-    /// Returns the keys of a rule for a prefix.
-    pub(super) fn keys(&self) -> Option<KeyRange<'_>> {
-        let Target::Prefix(prefix) = &self.rule.target else { return None };
-        Some(KeyRange::new(prefix.as_bytes(), &self.range_end))
-    }
-
-    pub(super) fn applies_to(&self, sender: Sender<'_>) -> bool {
-        match &self.rule.target {
-            Target::Prefix(_) => false,
-            Target::User(name) => name == sender.user,
-            Target::Certificate(name) => **name == *sender.account.certificate,
-            Target::Address(address) => sender.account.address == Some(*address),
-            Target::Subnet(subnet) => {
-                sender.account.address.is_some_and(|address| subnet.contains(&address))
-            }
-        }
-    }
-
-    pub(super) fn target(&self) -> String {
-        self.rule.target.words().join(" ")
     }
 }

@@ -2,6 +2,7 @@
 
 use super::account::Account;
 use super::prefix_space::PrefixSpace;
+use super::watch_memory::TenantWatches;
 use mvcc::Space;
 use server::Server;
 use std::collections::{HashMap, HashSet};
@@ -30,6 +31,10 @@ pub(super) struct RuleState {
     /// The leases whose outcome is not known yet. The reference is alive while the grant is in progress.
     grants: HashMap<i64, Weak<()>>,
     pub space: PrefixSpace,
+    /// For a tenant: its watchers, which can share a connection with those of others, as at a proxy.
+    pub tenant_watches: Arc<TenantWatches>,
+    /// For a tenant: each grant in progress has a clone.
+    pub tenant_grants: Arc<()>,
     /// The number of rejected requests for each [`Limit`].
     pub rejected: [u64; Limit::NAMES.len()],
 }

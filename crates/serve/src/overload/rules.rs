@@ -1,12 +1,16 @@
-//! Enforces the limits that an operator has set (`usage::rule`). Without rules, a request costs two atomic loads.
+//! Enforces the limits that an operator has set (`usage::rule`), and the default limits of tenants. Without rules and
+//! tenants, a request costs a few atomic loads.
 
 use super::account::Sender;
-use super::changes::{Change, PossibleChanges};
+use super::active_rule::ActiveRule;
 use super::effects::{Action, Effects};
+use super::footprint::{Footprint, Touch};
 use super::held_rules::HeldRules;
 use super::rule_error;
-use super::rule_set::{ActiveRule, RuleSet};
+use super::rule_set::RuleSet;
 use super::rule_state::RuleState;
+use super::tenants::{Capacity, Tenant};
+use super::watch_memory::StreamMemory;
 use api::etcdserverpb::PutRequest;
 use api::quoratepb::{LimitUse, RuleUse, RulesResponse};
 use bytes::Bytes;
@@ -18,7 +22,7 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use usage::reserved;
+use usage::reserved::{self, TENANTS, TENANTS_END};
 use usage::rule::{self, KEYS_END, KEYS_START, Limit, Rule, Target};
 
 limits::limit! {
@@ -26,11 +30,17 @@ limits::limit! {
     const RULES_MAX: i64 = 100_000, random_min 10_000;
 }
 
+/// The bytes of deletions, conditions and reads in one request that do not count in a write rate. So ordinary deletions
+/// always work, and large requests without a put cannot fill the log.
+const UNCOUNTED_BYTES: u64 = 4 << 10;
+
 /// The rules of a member.
 pub(crate) struct Rules {
     pub held: Arc<HeldRules>,
     server: Server,
     effects: Arc<Effects>,
+    /// The limits of a tenant that its own rule does not replace.
+    tenant_defaults: String,
     /// The last [`Server::rules_version`] without any rule.
     empty_version: AtomicU64,
     /// The last one without a rule for clients.
@@ -51,15 +61,19 @@ impl Drop for Reservation {
     }
 }
 
-const RESERVED: KeyRange<'static> =
-    KeyRange::Between(reserved::KEYS_START.as_bytes(), reserved::KEYS_END.as_bytes());
+/// A grant that counts in the limits of leases until this is dropped.
+pub(crate) struct GrantInProgress {
+    _of_client: Arc<()>,
+    _of_tenant: Option<Arc<()>>,
+}
 
 impl Rules {
-    pub(crate) fn new(server: Server, effects: Arc<Effects>) -> Self {
+    pub(crate) fn new(server: Server, effects: Arc<Effects>, capacity: Capacity) -> Self {
         Self {
             held: Arc::new(HeldRules::new(server.clone())),
             server,
             effects,
+            tenant_defaults: capacity.default_rule(),
             empty_version: 0.into(),
             version_without_clients: 0.into(),
             loaded: <_>::default(),
@@ -73,8 +87,9 @@ impl Rules {
 
     /// Applies the limits for connections and requests. Returns the time for which the call must wait.
     pub(crate) fn check_call(&self, sender: Sender<'_>) -> Result<Duration, Status> {
-        let mut delay = Duration::ZERO;
-        for active in self.current().of_sender(sender) {
+        let (rules, mut delay) = (self.current(), Duration::ZERO);
+        let of_tenant = self.tenant_of(&rules, sender).map(|tenant| &*tenant.rule);
+        for active in rules.of_sender(sender).chain(of_tenant) {
             let max = active.rule.max(Limit::Connections).unwrap_or(u64::MAX);
             if !active.state.lock().admits(sender.account, max) {
                 self.exceeded(active, Limit::Connections, sender)?;
@@ -84,8 +99,32 @@ impl Rules {
         Ok(delay)
     }
 
-    /// Checks a new watcher, which the sender's account already counts.
-    pub(crate) fn check_watcher(&self, sender: Sender<'_>) -> Result<(), Status> {
+    /// Checks a new stream or watcher of a tenant, which `stream` already counts.
+    pub(crate) fn check_watch_stream(
+        &self,
+        sender: Sender<'_>,
+        stream: &StreamMemory,
+    ) -> Result<(), Status> {
+        let rules = self.current();
+        let Some(Tenant { rule: active, .. }) = self.tenant_of(&rules, sender) else {
+            return Ok(());
+        };
+
+        let watches = Arc::clone(&active.state.lock().tenant_watches);
+        stream.count_for(&watches);
+        match active.rule.max(Limit::Watches) {
+            Some(max) if watches.used() > max => self.exceeded(active, Limit::Watches, sender),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks a new watcher, which the sender's account and `stream` already count.
+    pub(crate) fn check_watcher(
+        &self,
+        sender: Sender<'_>,
+        stream: &StreamMemory,
+    ) -> Result<(), Status> {
+        self.check_watch_stream(sender, stream)?;
         self.check_count(Limit::Watches, sender, |active, max| {
             let connections_max = active.rule.max(Limit::Connections).unwrap_or(u64::MAX);
             let mut state = active.state.lock();
@@ -93,79 +132,124 @@ impl Rules {
         })
     }
 
-    /// Checks a new lease. The caller keeps the result until the grant has ended.
-    pub(crate) fn check_lease(&self, sender: Sender<'_>, id: i64) -> Result<Arc<()>, Status> {
+    /// Checks a new lease.
+    pub(crate) fn check_lease(
+        &self,
+        sender: Sender<'_>,
+        id: i64,
+    ) -> Result<GrantInProgress, Status> {
+        let rules = self.current();
+        let mut of_tenant = None;
+        if let Some(Tenant { id: owner, rule: active, .. }) = self.tenant_of(&rules, sender) {
+            let grant = of_tenant.insert(Arc::clone(&active.state.lock().tenant_grants));
+            // A grant is applied before it ends. So in this order, none is missed.
+            let in_progress = Arc::strong_count(grant) as u64 - 1;
+            let leases = in_progress + self.server.lease_count_of(*owner);
+            if active.rule.max(Limit::Leases).is_some_and(|max| leases > max) {
+                self.exceeded(active, Limit::Leases, sender)?;
+            }
+        }
+
         let grant = Arc::new(());
         self.check_count(Limit::Leases, sender, |active, max| {
             active.state.lock().add_lease(&self.server, id, &grant, max)
         })?;
-        Ok(grant)
+        Ok(GrantInProgress { _of_client: grant, _of_tenant: of_tenant })
     }
 
-    /// Protects the reserved keys, and applies the limits of prefixes. Also returns the time for which the write must wait.
+    fn tenant_of<'a>(&self, rules: &'a RuleSet, sender: Sender<'_>) -> Option<&'a Tenant> {
+        if rules.tenants.is_empty() {
+            return None;
+        }
+        rules.tenants.of_user(&self.server.auth(), sender.user)
+    }
+
+    /// Returns the rules and the tenants, or `None` if there are none.
+    #[inline]
+    pub(crate) fn current_if_any(&self) -> Option<Arc<RuleSet>> {
+        let may_exist = self.server.rules_version() != self.empty_version.load(Relaxed);
+        may_exist.then(|| self.current())
+    }
+
+    /// Applies the limits of prefixes. Also returns the time for which the write must wait.
     #[inline]
     pub(crate) fn check_write(
         &self,
-        request: &impl PossibleChanges,
+        request: &impl Footprint,
         identity: &Identity,
         sender: Sender<'_>,
     ) -> Result<(Reservation, Duration), Status> {
-        let may_exist = self.server.rules_version() != self.empty_version.load(Relaxed);
-        let (rules, mut allowed) = (may_exist.then(|| self.current()), Ok(()));
-        let mut limited: SmallVec<[(&Arc<ActiveRule>, &PutRequest); 2]> = SmallVec::new();
-        request.visit(&mut |change| {
-            let (key, range_end) = change.range();
-            if allowed.is_ok() && (reserved::is_key(key) || !range_end.is_empty()) {
-                allowed = self.check_reserved(change, identity);
-            } else if let (Change::Put(put), Some(rules)) = (change, &rules) {
-                limited.extend(rules.by_prefix.of_key(key).map(|active| (active, put)));
+        let (mut reservation, mut delay) = (Reservation::default(), Duration::ZERO);
+        let Some(rules) = self.current_if_any() else { return Ok((reservation, delay)) };
+        let mut limited: SmallVec<[(&Arc<ActiveRule>, Touch<'_>); 2]> = SmallVec::new();
+        request.visit(&mut |touch| {
+            let (key, _) = touch.range();
+            if !reserved::is_key(key) {
+                limited.extend(rules.by_prefix.of_key(key).map(|active| (active, touch)));
             }
         });
-        allowed?;
-        let (mut reservation, mut delay) = (Reservation::default(), Duration::ZERO);
         if limited.is_empty() {
             return Ok((reservation, delay));
         }
+
         // A user without permission must not use up the limits of a prefix.
         let auth = self.server.auth();
-        limited
-            .retain(|(_, put)| auth.check_write(identity.info(), &put.key, &Bytes::new()).is_ok());
+        limited.retain(|(_, touch)| touch.check_keys(&auth, identity.info()).is_ok());
         limited.sort_by_key(|(active, _)| Arc::as_ptr(active));
+
         for group in limited.chunk_by(|one, other| Arc::ptr_eq(one.0, other.0)) {
             let active = group[0].0;
-            let puts = group.iter().map(|(_, put)| *put);
-            let (growth, exceeded) = self.reserve(active, puts.clone());
-            reservation.0.push((Arc::clone(&active.state), growth));
-            exceeded.map_or(Ok(()), |limit| self.exceeded(active, limit, sender))?;
-            // A put that keeps its value writes the whole record again.
-            let bytes = match puts.clone().any(|put| put.ignore_value) {
-                true => growth.all_bytes.cast_unsigned(),
-                false => puts.map(|put| (put.key.len() + put.value.len()) as u64).sum(),
-            };
-            delay = delay.max(self.check_rate(active, Limit::WriteRate, bytes, sender)?);
+            let touches = group.iter().map(|(_, touch)| *touch);
+            let put_bytes = self.check_space(active, touches.clone(), &mut reservation, sender)?;
+
+            let others = touches.filter(|touch| !matches!(touch, Touch::Put(_)));
+            let other_bytes: u64 = others.map(Touch::entry_bytes).sum();
+            let bytes = put_bytes + other_bytes.saturating_sub(UNCOUNTED_BYTES);
+            if bytes > 0 {
+                delay = delay.max(self.check_rate(active, Limit::WriteRate, bytes, sender)?);
+            }
         }
         Ok((reservation, delay))
     }
 
-    fn check_reserved(&self, change: Change<'_>, identity: &Identity) -> Result<(), Status> {
-        let (key, range_end) = change.range();
-        let overlaps = KeyRange::new(key, range_end).overlaps(RESERVED);
-        if reserved::is_key(key) || (overlaps && self.server.view().count(RESERVED) > 0) {
-            self.server.auth().check_admin(identity.info())?;
+    /// Reserves the space for the puts among `touches`, and returns the bytes that they write.
+    fn check_space<'a>(
+        &self,
+        active: &ActiveRule,
+        touches: impl Iterator<Item = Touch<'a>> + Clone,
+        reservation: &mut Reservation,
+        sender: Sender<'_>,
+    ) -> Result<u64, Status> {
+        let puts = touches.filter_map(|touch| match touch {
+            Touch::Put(put) => Some(put),
+            _ => None,
+        });
+        if puts.clone().next().is_none() {
+            return Ok(0);
         }
-        match change {
-            Change::Put(put) if rule::is_key(key) => Rule::parse(key, &put.value)
-                .and_then(|_| self.check_room_for_rule(key))
-                .map_err(|text| Status::new(Code::InvalidArgument, text)),
-            _ => Ok(()),
+
+        let (growth, exceeded) = self.reserve(active, puts.clone());
+        reservation.0.push((Arc::clone(&active.state), growth));
+        if let Some(limit) = exceeded {
+            self.exceeded(active, limit, sender)?;
         }
+
+        // A put that keeps its value writes the whole record again.
+        if puts.clone().any(|put| put.ignore_value) {
+            return Ok(growth.all_bytes.cast_unsigned());
+        }
+        Ok(puts.map(|put| Touch::Put(put).entry_bytes()).sum())
     }
 
-    fn check_room_for_rule(&self, key: &[u8]) -> Result<(), String> {
+    /// Checks the put of a rule's key.
+    pub(crate) fn check_new_rule(&self, put: &PutRequest) -> Result<(), Status> {
+        let invalid = |text: String| Status::new(Code::InvalidArgument, text);
+        Rule::parse(&put.key, &put.value).map_err(invalid)?;
+
         let (view, max) = (self.server.view(), RULES_MAX.get());
         let all = KeyRange::Between(KEYS_START.as_bytes(), KEYS_END.as_bytes());
-        if view.count(all) >= max && view.meta(key).is_none() {
-            return Err(format!("a cluster can have {max} limits: remove one first"));
+        if view.count(all) >= max && view.meta(&put.key).is_none() {
+            return Err(invalid(format!("a cluster can have {max} limits: remove one first")));
         }
         Ok(())
     }
@@ -253,8 +337,11 @@ impl Rules {
     /// Returns the rules that a caller may see, with their use. Without a caller, returns all.
     pub(crate) fn list(&self, caller: Option<(&Identity, Sender<'_>)>) -> RulesResponse {
         let (auth, rules) = (self.server.auth(), self.current());
-        let applies =
-            |active: &ActiveRule| caller.is_some_and(|(_, sender)| active.applies_to(sender));
+        let own_tenant = caller.and_then(|(_, sender)| self.tenant_of(&rules, sender));
+        let applies = |active: &ActiveRule| {
+            own_tenant.is_some_and(|tenant| std::ptr::eq(&*tenant.rule, active))
+                || caller.is_some_and(|(_, sender)| active.applies_to(sender))
+        };
         let is_visible = |active: &&ActiveRule| match (caller, &active.rule.target) {
             (None, _) => true,
             (Some((identity, _)), Target::Prefix(prefix)) => {
@@ -280,10 +367,18 @@ impl Rules {
         let (view, counts_history) = (self.server.view(), self.counts_history());
         let row = |active: &ActiveRule| {
             let stored = active.keys().map(|keys| view.space(keys)).unwrap_or_default();
+            let tenant = match &active.rule.target {
+                Target::Tenant(name) => rules.tenants.named(name),
+                _ => None,
+            };
             let state = active.state.lock();
             let limits = active.rule.limits().map(|(limit, max)| LimitUse {
                 name: limit.name().to_owned(),
-                used: state.used(limit, &self.server, stored),
+                used: match (tenant, limit) {
+                    (Some(tenant), Limit::Leases) => self.server.lease_count_of(tenant.id),
+                    (Some(_), Limit::Watches) => state.tenant_watches.used(),
+                    _ => state.used(limit, &self.server, stored),
+                },
                 max,
                 rejected: state.rejected[limit as usize],
             });
@@ -311,19 +406,23 @@ impl Rules {
     fn current(&self) -> Arc<RuleSet> {
         let mut loaded = self.loaded.lock();
         let version = self.server.rules_version();
-        let all =
-            || RangeQuery { key: KEYS_START.into(), range_end: KEYS_END.into(), ..<_>::default() };
+        let read = |start: &'static str, end: &'static str| {
+            let query = RangeQuery { key: start.into(), range_end: end.into(), ..<_>::default() };
+            let found = self.server.view().range(&query).ok()?;
+            Some(found.records.into_iter().map(apply::decode_record))
+        };
         if loaded.0 != version
-            && let Ok(found) = self.server.view().range(&all())
+            && let Some(stored) = read(KEYS_START, KEYS_END)
+            && let Some(tenants) = read(TENANTS, TENANTS_END)
         {
-            let stored = found.records.into_iter().map(apply::decode_record);
             let held = self
                 .held
                 .rules()
                 .into_iter()
                 .map(|(key, value)| (key.into(), (value.into(), true)));
             let texts = stored.map(|kv| (kv.key, (kv.value, false))).chain(held).collect();
-            *loaded = (version, Arc::new(loaded.1.updated(texts)));
+            let set = loaded.1.updated(texts, &Vec::from_iter(tenants), &self.tenant_defaults);
+            *loaded = (version, Arc::new(set));
             if loaded.1.by_key.is_empty() {
                 self.empty_version.store(version, Relaxed);
             }
@@ -348,7 +447,7 @@ mod tests {
         let rules = &member.resources().rules;
         let check = |key: &'static str| {
             let put = PutRequest { key: key.into(), value: "keys=1".into(), ..<_>::default() };
-            rules.check_reserved(Change::Put(&put), &Identity::default())
+            rules.check_new_rule(&put)
         };
         assert_eq!(check("__quorate/limits/prefix/b"), Ok(()));
         let (key, caller) = ("__quorate/limits/prefix/a".into(), <_>::default());

@@ -2,14 +2,17 @@
 
 use super::account::Account;
 use parking_lot::Mutex;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 /// The memory for a watcher, without its keys.
 const WATCHER_BYTES: u64 = 512;
 
 /// The memory for a stream, without its watchers.
 const STREAM_BYTES: u64 = 6 << 10;
+
+/// The memory that counts as one watcher of a tenant. Clients often open a stream for each watcher.
+const WATCH_BYTES: u64 = STREAM_BYTES + 2 * WATCHER_BYTES;
 
 /// Watchers or streams, and unread bytes, up to which a client is not the cause of a shortage.
 const FEW_WATCHERS: u64 = 1000;
@@ -37,6 +40,11 @@ impl WatchMemory {
         self.watcher_bytes.load(Relaxed)
     }
 
+    /// Returns the number of watchers that fit if each has its own stream.
+    pub(crate) fn capacity(&self) -> u64 {
+        self.watcher_bytes_max / WATCH_BYTES
+    }
+
     /// Counts a stream or a watcher, also in `own`, its client's number of them. Returns false if it must be refused.
     fn add(&self, bytes: u64, own: &AtomicU64) -> bool {
         let (has_few, max) = (own.fetch_add(1, Relaxed) < FEW_WATCHERS, self.watcher_bytes_max);
@@ -50,8 +58,33 @@ impl WatchMemory {
             all: Arc::clone(self),
             account: Arc::clone(account),
             watchers: <_>::default(),
+            tenant: OnceLock::new(),
             unread_bytes: 0.into(),
         })
+    }
+}
+
+/// The streams and watchers of one tenant.
+#[derive(Debug, Default)]
+pub(super) struct TenantWatches {
+    watchers: AtomicU64,
+    bytes: AtomicU64,
+}
+
+impl TenantWatches {
+    /// Returns the number of watchers. Empty streams and long keys count with their memory, if that gives more.
+    pub(super) fn used(&self) -> u64 {
+        self.watchers.load(Relaxed).max(self.bytes.load(Relaxed) / WATCH_BYTES)
+    }
+
+    fn add(&self, watchers: u64, bytes: u64) {
+        self.watchers.fetch_add(watchers, Relaxed);
+        self.bytes.fetch_add(bytes, Relaxed);
+    }
+
+    fn remove(&self, watchers: u64, bytes: u64) {
+        self.watchers.fetch_sub(watchers, Relaxed);
+        self.bytes.fetch_sub(bytes, Relaxed);
     }
 }
 
@@ -64,14 +97,28 @@ pub(crate) struct StreamMemory {
     account: Arc<Account>,
     /// The number and the bytes of the watchers, including those whose refusal is not sent yet.
     watchers: Mutex<(u64, u64)>,
+    /// Set while `watchers` is locked.
+    tenant: OnceLock<Arc<TenantWatches>>,
     unread_bytes: AtomicU64,
 }
 
 impl StreamMemory {
+    /// Counts the stream and its watchers for a tenant, from now on.
+    pub(super) fn count_for(&self, tenant: &Arc<TenantWatches>) {
+        let own = self.watchers.lock();
+        self.tenant.get_or_init(|| {
+            tenant.add(own.0, own.1 + STREAM_BYTES);
+            Arc::clone(tenant)
+        });
+    }
+
     /// Counts a requested watcher. Returns false if it must be refused.
     pub(crate) fn add_watcher(&self, key_bytes: usize) -> bool {
         let (bytes, mut own) = (WATCHER_BYTES + key_bytes as u64, self.watchers.lock());
         *own = (own.0 + 1, own.1 + bytes);
+        if let Some(tenant) = self.tenant.get() {
+            tenant.add(1, bytes);
+        }
         self.all.add(bytes, &self.account.watchers)
     }
 
@@ -81,6 +128,9 @@ impl StreamMemory {
         let count = count.min(own.0);
         let bytes = if count == own.0 { own.1 } else { own.1 / own.0 * count };
         *own = (own.0 - count, own.1 - bytes);
+        if let Some(tenant) = self.tenant.get() {
+            tenant.remove(count, bytes);
+        }
         self.account.watchers.fetch_sub(count, Relaxed);
         self.all.watcher_bytes.fetch_sub(bytes, Relaxed);
     }
@@ -102,6 +152,9 @@ impl Drop for StreamMemory {
     fn drop(&mut self) {
         self.remove_watchers(u64::MAX);
         self.may_queue_more(0);
+        if let Some(tenant) = self.tenant.get() {
+            tenant.remove(0, STREAM_BYTES);
+        }
         self.account.watch_streams.fetch_sub(1, Relaxed);
         self.all.watcher_bytes.fetch_sub(STREAM_BYTES, Relaxed);
     }
@@ -121,6 +174,28 @@ mod tests {
         drop(greedy);
         assert!(modest.may_queue_more(100_000));
         assert_eq!(memory.watcher_bytes(), STREAM_BYTES + WATCHER_BYTES + 7);
+    }
+
+    #[test]
+    fn a_tenant_counts_its_watchers_its_empty_streams_and_its_long_keys() {
+        let (memory, tenant) = (WatchMemory::new(1 << 30, 0), Arc::default());
+        let open = || {
+            let stream = memory.open(&Arc::default());
+            stream.count_for(&tenant);
+            stream
+        };
+        let first = memory.open(&Arc::default());
+        assert!((0..5).all(|_| first.add_watcher(10)));
+        first.count_for(&tenant);
+        assert_eq!(tenant.used(), 5);
+
+        let empty = Vec::from_iter((0..70).map(|_| open()));
+        assert_eq!(tenant.used(), 61);
+        drop(empty);
+        assert!(first.add_watcher(700 << 10));
+        assert_eq!(tenant.used(), 101);
+        drop(first);
+        assert_eq!((tenant.used(), tenant.bytes.load(Relaxed)), (0, 0));
     }
 
     #[test]

@@ -18,7 +18,8 @@ macro_rules! server_stream {
                 // request. The order determines which error the client receives.
                 let call = call.enter(message.as_ref().map_or(Request::Stream, Request::Other)).await?;
                 let request = decode_on_stream(message?)?;
-                let responses = $function(call.authorize().await?, request).await?;
+                let call = call.authorize(&request).await?;
+                let responses = $function(call, request).await?;
                 Ok(Box::new(responses) as Box<dyn Responses>)
             })
         })
@@ -31,7 +32,8 @@ const MEMBER_ADD: Handler = Handler::Unary(|call, message| {
         let request = decode(message.clone())?;
         let call = call.enter(Request::Other(&message)).await?;
         cluster::check_urls(&request)?;
-        cluster::member_add(call.authorize().await?, request).await.map(Reply::new)
+        let call = call.authorize(&request).await?;
+        cluster::member_add(call, request).await.map(Reply::new)
     })
 });
 

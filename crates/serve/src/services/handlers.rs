@@ -16,7 +16,7 @@ macro_rules! unary {
         Handler::Unary(|call, message| {
             Box::pin(async move {
                 let request = decode(message.clone())?;
-                let call = call.enter(Request::Other(&message)).await?.authorize().await?;
+                let call = call.enter(Request::Other(&message)).await?.authorize(&request).await?;
                 $function(call, request).await.map($reply)
             })
         })

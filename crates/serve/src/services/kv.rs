@@ -6,6 +6,7 @@
 
 use crate::call::encode::EncodedRange;
 use crate::call::gate::Call;
+use crate::call::refusals::Delay;
 use crate::call::request::Request;
 use crate::call::resources::BudgetedResponse;
 use crate::call::sending_on::is_serializable;
@@ -15,13 +16,11 @@ use crate::services::range::PendingRange;
 use crate::services::read_only_txn::ReadOnlyTxn;
 use crate::services::{check, fill_revision};
 use crate::status::status;
-use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 use grpc::Status;
-use mvcc::KeyRange;
 use server::{CancelOnDrop, Cancellation, Server};
 use tokio::sync::oneshot;
 
@@ -35,8 +34,8 @@ pub(crate) fn put(
     // Compat: the quota is checked before the request is validated.
     let quota = call.server().check_quota(apply::put_cost(&request)).map_err(status);
     if let Err(error) = quota.and_then(|()| Ok(check::put(&request)?)) {
-        call.refused(Method::Put, Request::Put(&request), &error);
-        return reject(call.server(), error, done);
+        let delay = call.refused(Method::Put, Request::Put(&request), &error);
+        return reject(call.server(), error, delay, done);
     }
     call.resources().write(request, call.caller(), cancellation, done);
 }
@@ -65,14 +64,10 @@ pub(crate) fn txn(
     let quota = server.check_quota(apply::txn_cost(&request)).map_err(status);
     let ops_max = server.config().requests.max_txn_ops;
     if let Err(error) = quota.and_then(|()| Ok(check::txn(&request, ops_max)?)) {
-        call.refused(Method::Txn, Request::Txn(&request), &error);
-        return reject(server, error, done);
+        let delay = call.refused(Method::Txn, Request::Txn(&request), &error);
+        return reject(server, error, delay, done);
     }
     if !apply::is_read_only(&request) {
-        // Members of etcd know no gaps, so this cannot be checked when the entry is applied.
-        if reads_in_gap(server, &request) {
-            return done(Err(api::Error::Compacted.into()));
-        }
         return resources.write(request, caller, cancellation, done);
     }
     let slow_log = resources.slow_log(Method::Txn, &caller.connection);
@@ -85,18 +80,6 @@ pub(crate) fn txn(
         done(result);
     };
     resources.read(ReadOnlyTxn::new(request, slow_log), serializable, caller, done);
-}
-
-/// Returns true if a range in any branch has a revision of another past.
-fn reads_in_gap(server: &Server, txn: &TxnRequest) -> bool {
-    txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
-        Some(Op::RequestRange(range)) if range.revision > 0 => {
-            let keys = KeyRange::new(&range.key, &range.range_end);
-            server.view().gaps().hide(range.revision, Some(keys))
-        }
-        Some(Op::RequestTxn(nested)) => reads_in_gap(server, nested),
-        _ => false,
-    })
 }
 
 /// Reads keys. A large response can be returned as `Delivered::Parts`: it is still one gRPC message,
@@ -193,12 +176,15 @@ async fn receive<T>(response: ResponseReceiver<T>) -> Result<T, Status> {
 fn reject<T>(
     server: &Server,
     error: Status,
+    delay: Delay,
     done: impl FnOnce(Result<T, Status>) + Send + 'static,
 ) {
-    if error.message == api::Error::NoSpace.text() {
-        server.after_nospace_alarm(|| done(Err(error)));
+    let is_full = error.message == api::Error::NoSpace.text();
+    let respond = move || delay.then(move || done(Err(error)));
+    if is_full {
+        server.after_nospace_alarm(respond);
     } else {
-        done(Err(error));
+        respond();
     }
 }
 

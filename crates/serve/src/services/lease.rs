@@ -3,11 +3,11 @@
 use crate::call::caller::Caller;
 use crate::call::encode::CallResponse;
 use crate::call::gate::Call;
-use crate::call::refusals::Failure;
+use crate::call::refusals::{Delay, Failure};
 use crate::call::request::Request;
+use crate::call::resources::Resources;
 use crate::call::session::{ResponseSink, StreamMethod};
 use crate::methods::Method;
-use crate::overload::changes::WAITING_TASK_BYTES;
 use crate::services::fill_revision;
 use crate::status::{status, wrong_reply_type};
 use api::etcdserverpb::{
@@ -21,8 +21,9 @@ use bytes::Bytes;
 use grpc::{Code, Status};
 use prost::Message as _;
 use server::metrics::Counter;
-use server::{Headers, Identity, Server};
+use server::{Identity, Server};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 limits::limit! {
     /// Maximum number of leases of a cluster; further grants are rejected. The reason is that each segment file of the
@@ -33,23 +34,24 @@ limits::limit! {
 }
 
 /// Renews leases to their full time to live, and passes the responses to `respond` in the same order. Stops at the first
-/// lease with a key that the caller may not write.
+/// lease that the caller may not renew.
 async fn renew_all(
-    server: &Server,
+    resources: &Resources,
     caller: &Caller,
     ids: &[i64],
     mut respond: impl FnMut(LeaseKeepAliveResponse),
 ) -> Result<(), Status> {
-    let (mut identities, mut denial) = (Vec::with_capacity(ids.len()), Ok(()));
+    let server = resources.server();
+    let (mut identities, mut denial) = (Vec::with_capacity(ids.len()), None);
     // Each check waits for the apply stage, so single leases are checked only to find the one that is denied.
     let mut may_renew_all = None;
     if ids.len() > 1 && server.is_auth_enabled() {
-        may_renew_all = check_keys(server, caller, ids.iter().copied(), Access::Write).await.ok();
+        may_renew_all = check_renewals(resources, caller, ids).await.ok();
     }
     for id in ids {
         let checked = match &may_renew_all {
             Some(identity) => Ok(Some(identity.clone())),
-            None => check_renewal(server, caller, *id).await,
+            None => check_renewal(resources, caller, *id).await,
         };
         match checked {
             Ok(identity) => {
@@ -57,7 +59,8 @@ async fn renew_all(
                 identities.push(identity);
             }
             Err(error) => {
-                denial = Err(error);
+                let delay = record_refused_renewal(resources, caller, *id, &error);
+                denial = Some((error, delay));
                 break;
             }
         }
@@ -68,43 +71,92 @@ async fn renew_all(
         if ttl.is_some() {
             record_client(caller, ids[index], identities[index].as_ref());
         } else {
-            record_refused_renewal(server, caller, ids[index], &api::Error::LeaseNotFound.into());
+            // The stream continues, so a delay would also affect its other leases.
+            let error = api::Error::LeaseNotFound.into();
+            record_refused_renewal(resources, caller, ids[index], &error);
         }
         // Compat: for a missing lease, the time to live is 0.
         respond(LeaseKeepAliveResponse { header, id: ids[index], ttl: ttl.unwrap_or(0) });
     };
     server.lease_renew_all(&ids[..identities.len()], renewed).await.map_err(status)?;
-    denial
+
+    let Some((error, delay)) = denial else { return Ok(()) };
+    delay.wait().await;
+    Err(error)
 }
 
 #[cfg(test)]
 pub(crate) async fn renew(
-    server: &Server,
+    resources: &Resources,
     caller: &Caller,
     id: i64,
 ) -> Result<LeaseKeepAliveResponse, Status> {
     let mut last = LeaseKeepAliveResponse::default();
-    renew_all(server, caller, &[id], |response| last = response).await?;
+    renew_all(resources, caller, &[id], |response| last = response).await?;
     Ok(last)
 }
 
-/// Checks that the caller may write all keys of a lease. Returns the user, if authentication is enabled.
-async fn check_renewal(
+/// Passes renewals through the border, and checks that the caller may write all keys of their leases. Returns the user.
+///
+/// The border alone decides for the lease of a tenant. Otherwise, a foreign key that root attaches would make it expire.
+async fn check_renewals(
+    resources: &Resources,
+    caller: &Caller,
+    ids: &[i64],
+) -> Result<Identity, Status> {
+    let requests = &Vec::from_iter(ids.iter().map(|&id| LeaseKeepAliveRequest { id }));
+    let check = |_| async move {
+        let identity = resources.pass_border(&requests[..], caller).await?;
+        let unowned = resources.border(&identity)?.without_tenant(ids);
+        let checked = check_keys(resources.server(), caller, unowned, Access::Write).await;
+        Ok((identity, checked))
+    };
+    with_present_auth_revision(resources.server(), check).await
+}
+
+/// Repeats a step while it fails only because users or roles have changed, as `repetition.rs` does for the writes of keys.
+/// `attempt` receives false at its first call, and also returns the user for which it has run.
+async fn with_present_auth_revision<T, F>(
     server: &Server,
+    attempt: impl Fn(bool) -> F,
+) -> Result<T, Status>
+where
+    F: Future<Output = Result<(Identity, Result<T, Status>), Status>>,
+{
+    let deadline = Instant::now() + server.config().request_timeout();
+    let mut is_repeated = false;
+    loop {
+        let (identity, result) = attempt(is_repeated).await?;
+        let is_outdated =
+            matches!(&result, Err(error) if *error == api::Error::AuthOldRevision.into());
+        if !is_outdated || !identity.follows_auth_revision() || Instant::now() >= deadline {
+            return result;
+        }
+        is_repeated = true;
+    }
+}
+
+/// Like [`check_renewals`], for one lease. Returns the user, if authentication is enabled.
+async fn check_renewal(
+    resources: &Resources,
     caller: &Caller,
     id: i64,
 ) -> Result<Option<Identity>, Status> {
-    if !server.is_auth_enabled() {
+    if !resources.server().is_auth_enabled() {
         return Ok(None);
     }
-    let checked = check_keys(server, caller, [id], Access::Write).await;
-    checked.map(Some).inspect_err(|error| record_refused_renewal(server, caller, id, error))
+    check_renewals(resources, caller, &[id]).await.map(Some)
 }
 
-fn record_refused_renewal(server: &Server, caller: &Caller, id: i64, error: &Status) {
+fn record_refused_renewal(
+    resources: &Resources,
+    caller: &Caller,
+    id: i64,
+    error: &Status,
+) -> Delay {
     let request = LeaseKeepAliveRequest { id }.encode_to_vec().into();
-    Failure { server, caller, method: Method::LeaseKeepAlive, error }
-        .record(Request::Other(&request));
+    Failure { resources, caller, method: Method::LeaseKeepAlive, error }
+        .record(Request::Other(&request))
 }
 
 #[inline]
@@ -179,14 +231,7 @@ pub(crate) async fn grant(
         .rules
         .check_lease(call.caller().connection.sender(&identity), grant.id)
         .inspect_err(|error| call.resources().effects.count_call(Method::LeaseGrant, error))?;
-    let mut write = call
-        .resources()
-        .writes
-        .open(&call.caller().connection.account, 1, WAITING_TASK_BYTES)
-        .ok_or(api::Error::TooManyRequests)?;
-    tokio::time::timeout(server.config().request_timeout(), write.ticket.granted())
-        .await
-        .map_err(|_| api::Error::Timeout)?;
+    let _open = call.resources().open_lease_write(&grant, call.caller()).await?;
     let (header, lease_grant) = (identity.header(), Some(grant));
     let request = InternalRaftRequest { header, lease_grant, ..Default::default() };
     let Reply::LeaseGrant(mut response) = server.propose(request).await.map_err(status)? else {
@@ -201,11 +246,24 @@ pub(crate) async fn revoke(
     call: Call<'_>,
     request: LeaseRevokeRequest,
 ) -> Result<LeaseRevokeResponse, Status> {
-    let server = call.server();
-    let (header, lease_revoke) =
-        (call.caller().authenticated_user(server).await?.header(), Some(request));
-    let request = InternalRaftRequest { header, lease_revoke, ..Default::default() };
-    let Reply::LeaseRevoke(mut response) = server.propose(request).await.map_err(status)? else {
+    let (resources, server, caller) = (call.resources(), call.server(), call.caller());
+    caller.authenticated_user(server).await?;
+    let revoke = |is_repeated| async move {
+        // The gate has passed only the first attempt.
+        if is_repeated {
+            resources.pass_border(&request, caller).await?;
+        }
+        let open = resources.open_lease_write(&request, caller).await;
+        let _open =
+            open.inspect_err(|error| resources.effects.count_call(Method::LeaseRevoke, error))?;
+
+        let identity = caller.authenticated_user(server).await?;
+        let (header, lease_revoke) = (identity.header(), Some(request));
+        let entry = InternalRaftRequest { header, lease_revoke, ..Default::default() };
+        Ok((identity, server.propose(entry).await.map_err(status)))
+    };
+
+    let Reply::LeaseRevoke(mut response) = with_present_auth_revision(server, revoke).await? else {
         return Err(wrong_reply_type());
     };
     fill_revision(server, &mut response.header);
@@ -214,8 +272,7 @@ pub(crate) async fn revoke(
 
 /// A stream of renewals.
 pub(crate) struct KeepAlive {
-    server: Server,
-    headers: Headers,
+    resources: Resources,
     caller: Caller,
 }
 
@@ -227,8 +284,7 @@ impl StreamMethod for KeepAlive {
     const BATCH_MAX: usize = 4096;
 
     fn open(call: Call<'_>, _: &impl ResponseSink) -> Self {
-        let server = call.server().clone();
-        Self { headers: server.headers(), server, caller: call.caller().clone() }
+        Self { resources: call.resources().clone(), caller: call.caller().clone() }
     }
 
     /// A renewal waits for the check of its permissions, and for other voters.
@@ -237,11 +293,12 @@ impl StreamMethod for KeepAlive {
         request: Self::Request,
         sink: &impl ResponseSink,
     ) -> Option<Self::Request> {
-        if self.server.is_auth_enabled() {
+        let server = self.resources.server();
+        if server.is_auth_enabled() {
             return Some(request);
         }
-        let (header, id) = (Some(self.headers.at(self.server.revision())), request.id);
-        let Some(ttl) = self.server.try_lease_renew(id) else { return Some(request) };
+        let (header, id) = (Some(self.resources.headers.at(server.revision())), request.id);
+        let Some(ttl) = server.try_lease_renew(id) else { return Some(request) };
         count_renewal(&self.caller, None);
         record_client(&self.caller, id, None);
         sink.send(CallResponse::KeepAlive(LeaseKeepAliveResponse { header, id, ttl }));
@@ -255,16 +312,16 @@ impl StreamMethod for KeepAlive {
     ) -> Result<(), Status> {
         let ids: Vec<i64> = requests.into_iter().map(|request| request.id).collect();
         let respond = |response| sink.send(CallResponse::KeepAlive(response));
-        let Self { server, caller, .. } = self;
+        let Self { resources, caller } = self;
         tokio::select! {
             biased;
-            result = renew_all(server, caller, &ids, respond) => result,
-            error = caller.renewal_overdue(server), if caller.moves_renewals => Err(error),
+            result = renew_all(resources, caller, &ids, respond) => result,
+            error = caller.renewal_overdue(resources.server()), if caller.moves_renewals => Err(error),
         }
     }
 
     fn receive_failures(&self) -> &Counter {
-        &self.server.metrics().leases.receive_failures
+        &self.resources.server().metrics().leases.receive_failures
     }
 }
 
@@ -302,14 +359,16 @@ pub(crate) async fn time_to_live(
     Ok(response)
 }
 
-/// Lists all leases, if the caller may read all keys that are attached to any of them.
+/// Lists the leases except for those of other tenants, if the caller may read all keys that are attached to any of them.
 pub(crate) async fn leases(
     call: Call<'_>,
     _: LeaseLeasesRequest,
 ) -> Result<LeaseLeasesResponse, Status> {
     let server = call.server();
-    let ids = server.leases().await.map_err(status)?;
+    let mut ids = server.leases().await.map_err(status)?;
     if server.is_auth_enabled() {
+        let identity = call.caller().authenticated_user(server).await?;
+        call.resources().border(&identity)?.keep_visible_leases(&mut ids);
         check_keys(server, call.caller(), ids.iter().copied(), Access::Read).await?;
     }
     let leases = ids.into_iter().map(|id| LeaseStatus { id }).collect();
@@ -385,7 +444,7 @@ mod tests {
         };
         auth::role_add(call, AuthRoleAddRequest { name: "r".into() }).await.expect("a new role");
         assert_eq!(check.await.map(drop), Err(api::Error::AuthOldRevision.into()));
-        let renewed = renew(&member.server, &user, 1).await;
+        let renewed = renew(member.resources(), &user, 1).await;
         assert_eq!(renewed.map(|response| response.ttl), Ok(600));
         member.server.stop().await;
     }
@@ -413,7 +472,7 @@ mod tests {
         user.credentials.common_name = Some("a".into());
         let respond =
             |response: LeaseKeepAliveResponse| responses.push((response.id, response.ttl));
-        let result = renew_all(&member.server, &user, &[9, 1, 2, 3], respond).await;
+        let result = renew_all(member.resources(), &user, &[9, 1, 2, 3], respond).await;
         assert_eq!(result, Err(api::Error::PermissionDenied.into()));
         assert_eq!(responses, [(9, 0), (1, 600)]);
         assert_eq!(member.server.metrics().leases.renewed.get(), 1);
@@ -430,7 +489,7 @@ mod tests {
         // With a second voter, a renewal needs a confirmation of the leadership, which a stopped member cannot obtain.
         let _port = member.add_silent_voter().await;
         member.server.stop().await;
-        let rejected = renew(&member.server, &Caller::default(), 1).await;
+        let rejected = renew(member.resources(), &Caller::default(), 1).await;
         assert!(rejected.is_err(), "{rejected:?}");
     }
 
@@ -441,10 +500,10 @@ mod tests {
         let call = member.call(&anonymous, Method::LeaseGrant).await;
         grant(call, LeaseGrantRequest { id: 29, ttl: 600 }).await.expect("a new lease");
         for id in [29, 30] {
-            renew(&member.server, &log.caller(), id).await.expect("all clients may renew");
+            renew(member.resources(), &log.caller(), id).await.expect("all clients may renew");
         }
         member.enable_auth().await;
-        renew(&member.server, &log.caller(), 31).await.expect_err("there is no user");
+        renew(member.resources(), &log.caller(), 31).await.expect_err("there is no user");
         let line = r#""LeaseKeepAlive","request":{"lease":"1f"},"result":"rejected","error":"etcdserver: user name is empty"}"#;
         let missing = r#""LeaseKeepAlive","request":{"lease":"1e"},"result":"rejected","error":"etcdserver: requested lease not found"}"#;
         assert_eq!(log.lines(), [missing, line]);

@@ -27,6 +27,7 @@ pub(crate) mod range;
 mod range_stream;
 mod read;
 mod read_only_txn;
+mod repetition;
 pub(crate) mod revisions;
 pub(crate) mod rules;
 pub(crate) mod usage;

@@ -77,6 +77,7 @@ impl Read for PendingRange {
     ) -> Result<PreparedRange, Status> {
         self.identity = resources.server.identify(&caller.credentials).await.map_err(status)?;
         if resources.server.is_auth_enabled() {
+            caller.connection.account.set_user(self.identity.info().username);
             let RangeRequest { key, range_end, .. } = &self.request;
             resources.server.auth().check_read(self.identity.info(), key, range_end)?;
         }
@@ -120,7 +121,6 @@ impl Read for PendingRange {
             Some(index_bytes) => MemoryNeed::Parts { bytes: memory.complete_bytes, index_bytes },
             None => MemoryNeed::Whole(memory.complete_bytes),
         };
-        caller.connection.account.set_user(self.identity.info().username);
         let share = resources.reserve_memory(need, &caller.connection).await?;
         // Many large reads at the same time would delay small calls. `next` waits for a permit of the semaphore.
         let turn = match bytes_if_read_in_parts {
@@ -171,12 +171,12 @@ impl Read for PendingRange {
                 });
             }
             Err(error) => {
-                Failure { server: &resources.server, caller, method: Method::Range, error: &error }
+                let delay = Failure { resources, caller, method: Method::Range, error: &error }
                     .log(Request::Range(&self.request));
                 let measure = |(): &()| unreachable!("a failed range has no size");
                 let result = Err::<&(), _>(&error);
                 self.record_and_log(resources, &caller.connection, 0, 0, result, measure);
-                done(Err(error));
+                delay.then(move || done(Err(error)));
             }
         }
     }

@@ -12,6 +12,7 @@ use crate::call::slow_requests::{self, ReadTimer, SlowRequestLog};
 use crate::call::stats;
 use crate::grpc::large_message::Delivered;
 use crate::methods::Method;
+use crate::overload::footprint::Footprint as _;
 use crate::services::read::Read;
 use crate::status::read_status;
 use api::etcdserverpb::response_op::Response;
@@ -22,6 +23,9 @@ use mvcc::DeferredRange;
 use prost::Message as _;
 use server::{Identity, describe};
 use std::sync::Arc;
+
+/// The cost of conditions and ranges, in puts of a small value, up to which a transaction runs on the thread of its caller.
+const INLINE_SCAN_COST_MAX: u64 = 256;
 
 /// A read-only transaction in progress.
 pub(super) struct ReadOnlyTxn {
@@ -104,18 +108,43 @@ impl Read for ReadOnlyTxn {
         prepared: Result<PreparedCall, Status>,
         done: impl FnOnce(Result<Self::Response, Status>) + Send + 'static,
     ) {
-        // `share` is the memory that `prepare` has reserved for the response.
-        let PreparedCall { identity, share, is_deferred, .. } = match prepared {
+        let prepared = match prepared {
             Ok(prepared) => prepared,
             Err(error) => {
-                Failure { server: &resources.server, caller, method: Method::Txn, error: &error }
+                let delay = Failure { resources, caller, method: Method::Txn, error: &error }
                     .log(Request::Txn(&self.request));
-                return done(Err(error));
+                return delay.then(move || done(Err(error)));
             }
         };
+        if self.request.scan_cost(&resources.server) <= INLINE_SCAN_COST_MAX {
+            return self.respond(resources, &caller.connection, prepared, done);
+        }
+
+        // Examining many keys would delay the other calls of this thread, even if the response is small.
+        let (resources, connection) = (resources.clone(), Arc::clone(&caller.connection));
+        resources.runtime.clone().spawn(net::boxed(async move {
+            let turn = resources.turns.clone().acquire().await;
+            resources.runtime.clone().spawn_blocking(move || {
+                self.respond(&resources, &connection, prepared, done);
+                drop(turn);
+            });
+        }));
+    }
+}
+
+impl ReadOnlyTxn {
+    fn respond(
+        self,
+        resources: &Resources,
+        connection: &Arc<Connection>,
+        prepared: PreparedCall,
+        done: impl FnOnce(Result<Delivered<TxnResponse>, Status>) + Send + 'static,
+    ) {
+        // `share` is the memory that `prepare` has reserved for the response.
+        let PreparedCall { identity, share, is_deferred, .. } = prepared;
         if is_deferred {
             let (resources, connection, mut ranges) =
-                (resources.clone(), Arc::clone(&caller.connection), Vec::new());
+                (resources.clone(), Arc::clone(connection), Vec::new());
             let outline = match self.run(&resources, &connection, &identity, Some(&mut ranges)) {
                 Ok(outline) => Response::ResponseTxn(outline),
                 Err(error) => return done(Err(error)),
@@ -133,12 +162,12 @@ impl Read for ReadOnlyTxn {
         }
         // A small response needs no reservation, and is read on this thread.
         if share.is_none() {
-            let response = self.run(resources, &caller.connection, &identity, None);
+            let response = self.run(resources, connection, &identity, None);
             return done(
                 response.map(|response| Delivered::Whole(BudgetedResponse { response, share })),
             );
         }
-        let (resources, connection) = (resources.clone(), Arc::clone(&caller.connection));
+        let (resources, connection) = (resources.clone(), Arc::clone(connection));
         // Reading and encoding a large response takes long, so it must not block this thread.
         resources.runtime.clone().spawn_blocking(move || {
             let response = self.run(&resources, &connection, &identity, None);

@@ -6,18 +6,21 @@
 //! Responses to requests, such as `Created`, wait in memory instead. Their number is limited too, because a client that
 //! does not read cannot keep sending requests.
 
+mod delayed_refusal;
+
 use crate::call::caller::Caller;
 use crate::call::encode::{CallResponse, EventsResponse, events_bytes, field_len};
 use crate::call::gate::Call;
-use crate::call::refusals::{self, Failure};
+use crate::call::refusals::Failure;
+use crate::call::request::Request;
+use crate::call::resources::Resources;
 use crate::call::session::{ResponseSink, StreamMethod};
 use crate::call::watch_counter::WatchCounter;
 use crate::call::watched_ranges::{RecheckedRanges, WatchedRange};
 use crate::grpc::OVERHEAD_BYTES;
 use crate::methods::Method;
 use crate::overload::account::Sender;
-use crate::overload::effects::{Action, Effects, MEMORY_BUDGET};
-use crate::overload::rules::Rules;
+use crate::overload::effects::{Action, MEMORY_BUDGET};
 use crate::overload::watch_memory::StreamMemory;
 use crate::status::status;
 use api::etcdserverpb::watch_create_request::FilterType;
@@ -25,6 +28,7 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use api::mvccpb::{Event, event::EventType};
 use bytes::Bytes;
+use delayed_refusal::DelayedRefusal;
 use grpc::Status;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -49,7 +53,7 @@ limits::limit! {
 
 /// A stream with any number of watchers.
 pub(crate) struct Watch {
-    server: Server,
+    resources: Resources,
     caller: Caller,
     /// Removes the watchers when it is dropped.
     stream: WatchHandle,
@@ -59,8 +63,7 @@ pub(crate) struct Watch {
     counter: WatchCounter,
     metrics: Arc<StreamEvents>,
     memory: Arc<StreamMemory>,
-    rules: Arc<Rules>,
-    effects: Arc<Effects>,
+    delayed_refusal: DelayedRefusal,
     /// The time of the client's last progress request.
     progress_requested_at: Mutex<Option<Instant>>,
 }
@@ -77,16 +80,17 @@ impl StreamMethod for Watch {
             let sender = Sender { account: &call.caller().connection.account, user: "" };
             call.resources().effects.record(MEMORY_BUDGET, sender, Action::Rejected);
             sink.end(api::Error::TooManyRequests.into());
+        } else if let Err(error) = check_stream(call, &outbox.memory) {
+            sink.end(error);
         }
         Self {
-            server: call.server().clone(),
+            resources: call.resources().clone(),
             caller: call.caller().clone(),
             ranges: outbox.ranges.clone(),
             counter: outbox.counter.clone(),
             metrics: Arc::clone(&outbox.metrics),
             memory: Arc::clone(&outbox.memory),
-            rules: Arc::clone(&call.resources().rules),
-            effects: Arc::clone(&call.resources().effects),
+            delayed_refusal: DelayedRefusal::default(),
             progress_requested_at: Mutex::default(),
             stream: call.server().open_watch_stream(Box::new(outbox)),
         }
@@ -97,7 +101,7 @@ impl StreamMethod for Watch {
     fn try_handle(&self, request: WatchRequest, _: &impl ResponseSink) -> Option<WatchRequest> {
         match &request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
-                match self.server.identify_now(&self.caller.credentials) {
+                match self.resources.server.identify_now(&self.caller.credentials) {
                     Some(identity) => self.create(options(create), identity),
                     None => return Some(request),
                 }
@@ -120,18 +124,28 @@ impl StreamMethod for Watch {
         for request in requests {
             let waiting = self.try_handle(request, sink).and_then(|request| request.request_union);
             if let Some(RequestUnion::CreateRequest(create)) = waiting {
-                self.create(options(&create), self.server.identify(&self.caller.credentials).await);
+                self.create(
+                    options(&create),
+                    self.resources.server.identify(&self.caller.credentials).await,
+                );
             }
         }
         Ok(())
     }
 
     async fn run(&self) -> api::Error {
-        let period = progress_period(&self.server, &self.stream);
+        let period = progress_period(&self.resources.server, &self.stream);
         let mut revoked = std::pin::pin!(async {
-            match self.ranges.clone() {
-                Some(ranges) => ranges.wait_until_revoked(self.server.clone()).await,
-                None => std::future::pending().await,
+            let revoked = async {
+                match self.ranges.clone() {
+                    Some(ranges) => ranges.wait_until_revoked(self.resources.server.clone()).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                range = revoked => range,
+                never = self.delayed_refusal.run(&self.stream) => match never {},
             }
         });
         let range = loop {
@@ -141,7 +155,7 @@ impl StreamMethod for Watch {
                 Err(_) => self.stream.commands().tick(),
             }
         };
-        refusals::log_ended_watch(self.caller.connection.origin(), &range);
+        self.resources.refusals.log_ended_watch(self.caller.connection.origin(), &range);
         let options = WatchOptions { key: range.key, range_end: range.range_end, ..<_>::default() };
         self.caller.audit_watch(&options, Some(&api::Error::PermissionDenied.into()));
         api::Error::PermissionDenied
@@ -169,7 +183,7 @@ impl Watch {
         // The API server also reads each resource about once a minute, which needs no repetitions. Neither does the
         // only member of a cluster, because it receives all reads.
         let is_frequent = previous.is_some_and(|at| at.elapsed() < FREQUENT_PROGRESS_REQUESTS);
-        if is_frequent && !self.server.has_local_reads() {
+        if is_frequent && !self.resources.server.has_local_reads() {
             commands.repeat_progress();
         }
     }
@@ -177,11 +191,6 @@ impl Watch {
     fn create(&self, options: WatchOptions, identity: Result<Identity, Error>) {
         let checked = self.check(&options, identity);
         self.caller.audit_watch(&options, checked.as_ref().err());
-        if let Err(error) = &checked {
-            let error = &status(error.clone());
-            Failure { server: &self.server, caller: &self.caller, method: Method::Watch, error }
-                .log_watcher(&options);
-        }
         if let Ok(Some(range)) = &checked {
             self.counter.created(range);
         }
@@ -190,10 +199,22 @@ impl Watch {
             // request too, which is `None`.
             ranges.record_request(checked.as_ref().ok().cloned().flatten());
         }
+        self.delayed_refusal.send_now(&self.stream);
         match checked {
             Ok(_) => self.stream.commands().create(options),
-            // The member sends the rejection, so that the responses keep the order of the requests.
-            Err(error) => self.stream.commands().refuse(rejection_reason(&error)),
+            Err(error) => self.refuse(&options, error),
+        }
+    }
+
+    /// The member sends the rejection, so that the responses keep the order of the requests.
+    #[cold]
+    fn refuse(&self, options: &WatchOptions, error: Error) {
+        let Self { resources, caller, .. } = self;
+        let reason = rejection_reason(&error);
+        let failure = Failure { resources, caller, method: Method::Watch, error: &status(error) };
+        match failure.log_watcher(options).duration() {
+            Some(delay) => self.delayed_refusal.add(reason, delay),
+            None => self.stream.commands().refuse(reason),
         }
     }
 
@@ -214,18 +235,34 @@ impl Watch {
         // Compat: an empty key means the lowest possible key, `\0`.
         let key =
             if options.key.is_empty() { Bytes::from_static(&[0]) } else { options.key.clone() };
-        self.server.auth().check_read(identity.info(), &key, &options.range_end)?;
+        self.resources.server.auth().check_read(identity.info(), &key, &options.range_end)?;
         let sender = self.caller.connection.sender(&identity);
         if !has_memory {
-            self.effects.record(MEMORY_BUDGET, sender, Action::Rejected);
+            self.resources.effects.record(MEMORY_BUDGET, sender, Action::Rejected);
         }
         if !has_memory
-            || (self.rules.may_limit_clients() && self.rules.check_watcher(sender).is_err())
+            || (self.resources.rules.may_limit_clients()
+                && self.resources.rules.check_watcher(sender, &self.memory).is_err())
         {
             return Err(api::Error::TooManyRequests.into());
         }
         Ok(Some(WatchedRange { identity, key, range_end: options.range_end.clone() }))
     }
+}
+
+/// Applies the limit of a tenant to a new stream, which needs memory even without a watcher.
+fn check_stream(call: Call<'_>, memory: &StreamMemory) -> Result<(), Status> {
+    let rules = &call.resources().rules;
+    if rules.may_limit_clients()
+        && let Some(Ok(identity)) = call.server().identify_now(&call.caller().credentials)
+    {
+        let checked = rules.check_watch_stream(call.caller().connection.sender(&identity), memory);
+        return checked.inspect_err(|error| {
+            call.resources().effects.count_call(Method::Watch, error);
+            call.refused(Method::Watch, Request::Stream, error);
+        });
+    }
+    Ok(())
 }
 
 /// Sends the items of a watch stream to its client. It belongs to the thread of the watches.

@@ -2,6 +2,7 @@
 //! log. `kv.rs` validates a request, and then calls [`Resources::write`].
 
 use crate::call::caller::Caller;
+use crate::call::gate::Call;
 use crate::call::refusals::Failure;
 use crate::call::request::Request;
 use crate::call::resources::{BudgetedResponse, PreparedCall, Resources};
@@ -13,7 +14,8 @@ use crate::methods::Method;
 use crate::overload::effects::{Action, FAIR_SHARE};
 use crate::overload::pool::Ticket;
 use crate::overload::write_window::OpenWrite;
-use crate::services::complete_header;
+use crate::services::repetition::{Repeatable, Repetition};
+use crate::services::{complete_header, kv};
 use crate::status::{status, wrong_reply_type};
 use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{
@@ -41,9 +43,10 @@ enum Admission {
 }
 
 impl Resources {
-    /// Identifies the caller, reserves memory for the response, applies the limits, waits for the caller's turn, and
-    /// proposes the request. `done` receives the result. It can run on any thread, even before this function returns.
-    pub(super) fn write<W: Write>(
+    /// Identifies the caller, reserves memory for the response, applies the limits, waits for the caller's turn, passes the
+    /// border, and proposes the request. `done` receives the result. It can run on any thread, even before this function
+    /// returns.
+    pub(super) fn write<W: Repeatable>(
         &self,
         request: W,
         caller: &Caller,
@@ -56,8 +59,13 @@ impl Resources {
         };
         // A write rarely has to wait, so try it without a task first.
         let prepared = self.prepare(&request, caller).now_or_never();
+        let passes_border = |prepared: &PreparedCall| {
+            self.border(&prepared.identity).is_ok_and(|border| border.accepts_at_once(&request))
+        };
         let admission = match prepared.map(|prepared| self.admit(&request, caller, prepared?)) {
-            Some(Ok(Admission::InWindow(prepared, open))) if open.ticket.is_granted() => {
+            Some(Ok(Admission::InWindow(prepared, open)))
+                if open.ticket.is_granted() && passes_border(&prepared) =>
+            {
                 return self.propose(
                     request,
                     caller,
@@ -75,10 +83,11 @@ impl Resources {
         };
         let (resources, caller) = (self.clone(), caller.clone());
         let timeout = self.server.config().request_timeout();
+        let deadline = caller.repeat_until.unwrap_or_else(|| tokio::time::Instant::now() + timeout);
         self.runtime.spawn(boxed(async move {
             // A change must not take effect long after its client has given up.
             let admitted =
-                tokio::time::timeout(timeout, resources.wait(&request, &caller, admission));
+                tokio::time::timeout_at(deadline, resources.wait(&request, &caller, admission));
             let admitted = admitted.await.unwrap_or_else(|_| Err(api::Error::Timeout.into()));
             resources.propose(request, &caller, admitted, record, cancellation, done);
         }));
@@ -129,8 +138,6 @@ impl Resources {
             );
             return Err(api::Error::TooManyRequests.into());
         };
-        // The write is open, so it either sees a new freeze, or delays the confirmation of that freeze.
-        self.freezes.check(&self.server, request, &prepared.identity, self.is_undo)?;
         Ok(Admission::InWindow(prepared, open))
     }
 
@@ -166,12 +173,12 @@ impl Resources {
             );
         }
         // Users and permissions can have changed during the wait.
-        prepared.identity = self.server.identify(&caller.credentials).await.map_err(status)?;
+        prepared.identity = boxed(self.pass_border(request, caller)).await?;
         Ok((prepared, open))
     }
 
     /// Proposes the request to raft. If `admitted` is an error, records it and passes it to `done`.
-    fn propose<W: Write>(
+    fn propose<W: Repeatable>(
         &self,
         request: W,
         caller: &Caller,
@@ -183,15 +190,14 @@ impl Resources {
         let (PreparedCall { identity, share, is_deferred, reservation }, open) = match admitted {
             Ok(admitted) => admitted,
             Err(error) => {
-                let failure =
-                    Failure { server: &self.server, caller, method: W::METHOD, error: &error };
+                let failure = Failure { resources: self, caller, method: W::METHOD, error: &error };
                 self.effects.count_call(W::METHOD, &error);
-                failure.log(request.as_request());
                 failure.audit(request.as_request());
-                return done(Err(error));
+                return failure.log(request.as_request()).then(move || done(Err(error)));
             }
         };
         record.proposed(self, &request, &identity, share.as_ref());
+        let mut repetition = Repetition::prepare(self, caller, &identity, cancellation.as_ref());
         let headers = self.headers.clone();
         let complete = move |Outcome { answer, took, data, stages }| {
             drop(reservation);
@@ -202,32 +208,45 @@ impl Resources {
                 complete_header(&headers, W::header(&mut response));
                 response
             });
-            record.completed::<W>(took, stages.as_deref(), &data, result.as_ref());
-            result
+            let delay = record.completed::<W>(took, stages.as_deref(), &data, result.as_ref());
+            result.map_err(|error| (error, delay))
         };
         let whole = |response| Delivered::Whole(BudgetedResponse { response, share });
         if !is_deferred {
-            return self.server.submit_until(
-                request.into_raft_request(identity.header()),
-                Box::new(move |outcome| done(complete(outcome).map(whole))),
-                cancellation,
-            );
+            let waiter = move |outcome: Outcome| match repetition.take_if(|it| it.is_due(&outcome))
+            {
+                Some(repetition) => {
+                    // Release the memory and the limits that the first attempt has reserved.
+                    drop((complete, whole));
+                    repetition.start::<W>(outcome.data, done);
+                }
+                None => match complete(outcome) {
+                    Ok(response) => done(Ok(whole(response))),
+                    Err((error, delay)) => delay.then(move || done(Err(error))),
+                },
+            };
+            let request = request.into_raft_request(identity.header());
+            return self.server.submit_until(request, Box::new(waiter), cancellation);
         }
         let request = request.into_raft_request(identity.header());
         let (resources, connection) = (self.clone(), Arc::clone(&caller.connection));
-        let waiter = move |outcome, ranges: Vec<_>| match complete(outcome) {
-            Ok(outline) if !ranges.is_empty() => {
-                resources.runtime.clone().spawn(boxed(async move {
-                    let response = resources.large_response(
-                        W::outline(outline),
-                        ranges,
-                        &connection,
-                        &identity,
-                    );
-                    done(response.await.map(Delivered::Parts).map_err(applied_without_response));
-                }));
+        let waiter = move |outcome: Outcome, ranges: Vec<_>| {
+            if let Some(repetition) = repetition.take_if(|it| it.is_due(&outcome)) {
+                drop((complete, whole));
+                return repetition.start::<W>(outcome.data, done);
             }
-            result => done(result.map(whole)),
+            match complete(outcome) {
+                Ok(outline) if !ranges.is_empty() => {
+                    resources.runtime.clone().spawn(boxed(async move {
+                        let outline = W::outline(outline);
+                        let response =
+                            resources.large_response(outline, ranges, &connection, &identity).await;
+                        done(response.map(Delivered::Parts).map_err(applied_without_response));
+                    }));
+                }
+                Ok(response) => done(Ok(whole(response))),
+                Err((error, delay)) => delay.then(move || done(Err(error))),
+            }
         };
         self.server.submit_with_deferred_reads(request, Box::new(waiter), cancellation);
     }
@@ -241,8 +260,8 @@ fn applied_without_response(error: Status) -> Status {
     )
 }
 
-/// Implements `Write` for the type `$request`. `$field` is its field in `InternalRaftRequest`, `$method` its variant
-/// of `Method` and `Reply`, `$op` that of `Response`, and `$details` implements `Write::slow_log_details`.
+/// Implements `Write` for the type `$request`. `$field` is its field in `InternalRaftRequest` and its function in
+/// `kv.rs`, `$method` its variant of `Method` and `Reply`, `$op` that of `Response`, and `$details` implements `Write::slow_log_details`.
 macro_rules! write {
     ($request:ident, $field:ident, $method:ident, $response:ident, $op:ident, $details:path) => {
         impl Write for $request {
@@ -274,6 +293,17 @@ macro_rules! write {
 
             fn slow_log_details(data: &Bytes, response: Option<&$response>) -> RequestDetails {
                 $details(data, response)
+            }
+        }
+
+        impl Repeatable for $request {
+            fn execute(
+                self,
+                call: Call<'_>,
+                cancellation: Option<Cancellation>,
+                done: impl FnOnce(Result<Delivered<$response>, Status>) + Send + 'static,
+            ) {
+                kv::$field(call, self, cancellation, done);
             }
         }
     };

@@ -298,7 +298,7 @@ impl Vitals {
             growth_bytes_per_second,
             growth_seconds,
             compacts_automatically: config.store.auto_compaction.is_some()
-                || config.store.compact_near_quota,
+                || server.compacts_near_quota(),
             seconds_since_compaction: end
                 .seconds
                 .min((end.time / 1000 - server.metrics().compactions.last.get()) as f64),
@@ -382,7 +382,7 @@ impl Vitals {
 
     fn rejections(&self) -> Vec<Rejection> {
         let audit = self.audit.as_ref().and_then(|log| log.rejection());
-        let is_full = self.client_permits.get().is_some_and(|permits| permits.available() == 0);
+        let is_full = self.client_permits.get().is_some_and(ConnectionPermits::is_blocked);
         let connections =
             is_full.then(|| "it has reached its limit of client connections".to_owned());
         let causes = [(Cause::AuditLog, audit), (Cause::Connections, connections)];

@@ -298,7 +298,9 @@ async fn request_image(
     drop(shared.queues.apply.send(ApplyRequest::Image { reply }));
     let (image, state) = image.await.map_err(|_| "the member is stopping".to_owned())?;
     let stream = match format {
-        Format::Database => ImageStream::of(image, Arc::clone(&shared.metrics)).await,
+        Format::Database => {
+            ImageStream::of(image.without_lease_owners(), Arc::clone(&shared.metrics)).await
+        }
         Format::StoreStream => Ok(ImageStream::store_stream(image, shared, false)),
         Format::CompressedStream => Ok(ImageStream::store_stream(image, shared, true)),
     };

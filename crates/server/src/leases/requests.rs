@@ -17,6 +17,7 @@ use bytes::Bytes;
 use crossbeam_channel::TrySendError;
 use lease::{ExpiryError, Lessor, TimeToLive};
 use std::collections::BTreeSet;
+use std::num::NonZeroI64;
 use tokio::sync::oneshot;
 
 /// Copies keys into one buffer. Clones would each wait for the memory of their reference count, also when they are dropped.
@@ -135,6 +136,23 @@ impl Server {
         .await
     }
 
+    /// Returns the first key of a lease in each of these prefixes that has any.
+    ///
+    /// # Errors
+    /// Those of [`Server::keys_of_leases`].
+    pub async fn first_keys_of_lease(
+        &self,
+        id: i64,
+        prefixes: Vec<Bytes>,
+    ) -> Result<Vec<Bytes>, Error> {
+        self.read_leases(move |lessor| {
+            let first_key =
+                |prefix: &Bytes| lessor.key_from(id, prefix).filter(|key| key.starts_with(prefix));
+            prefixes.iter().filter_map(first_key).cloned().collect()
+        })
+        .await
+    }
+
     /// Runs `read` in the apply stage, which owns the leases.
     pub(crate) async fn read_leases<T: Send + 'static>(
         &self,
@@ -174,6 +192,18 @@ impl Server {
         self.shared.expiry().contains(id)
     }
 
+    /// Returns the owner of a lease. It is known as long as [`Server::has_lease`] is true.
+    #[must_use]
+    pub fn lease_owner(&self, id: i64) -> lease::Owner {
+        self.shared.lease_owners.read().get(id)
+    }
+
+    /// Returns the number of leases of an owner that this member has applied.
+    #[must_use]
+    pub fn lease_count_of(&self, owner: NonZeroI64) -> u64 {
+        self.shared.lease_owners.read().count(owner)
+    }
+
     /// Returns a number that increases whenever [`Server::has_lease`] may have become false for a lease.
     #[must_use]
     pub fn lease_removals(&self) -> u64 {
@@ -183,9 +213,13 @@ impl Server {
     /// Returns a new, positive id for a lease for which the client specifies none.
     #[must_use]
     pub fn new_lease_id(&self) -> i64 {
-        let id = self.shared.requests.ids.next() & (u64::MAX >> 1);
-        // In a request, 0 means that the client specifies no id.
-        i64::try_from(id).expect("the highest bit is clear").max(1)
+        loop {
+            let id = (self.shared.requests.ids.next() & (u64::MAX >> 1)).cast_signed();
+            // In a request, 0 means that the client specifies no id. Another client can have chosen this one.
+            if id != 0 && !self.has_lease(id) {
+                return id;
+            }
+        }
     }
 
     pub(crate) fn send_to_apply(&self, request: ApplyRequest) -> Result<(), Error> {

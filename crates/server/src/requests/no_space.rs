@@ -29,7 +29,8 @@ impl Server {
             return Ok(());
         };
         let size = self.shared.file_bytes();
-        if self.shared.has_space(u64::try_from(cost).unwrap_or_default(), quota) {
+        let bytes = u64::try_from(cost).unwrap_or_default();
+        if self.shared.has_space(bytes, quota) || self.expects_compaction(bytes) {
             return Ok(());
         }
         self.shared.rejected_for_space.set_file_bytes(size);
@@ -47,10 +48,12 @@ impl Server {
         self.shared.size_bytes()
     }
 
-    /// Returns true while puts should wait, because compacted history that is not freed yet fills the quota.
+    /// Returns true while puts should wait, because history that is about to be freed fills the quota.
     #[must_use]
     pub fn is_making_room(&self) -> bool {
-        self.shared.is_making_room()
+        let quota = self.shared.config.store.quota_bytes;
+        quota.is_some_and(|quota| self.shared.file_bytes() >= quota)
+            && (self.shared.is_making_room() || self.expects_compaction(0))
     }
 
     /// Delays the response to a request that [`Server::check_quota`] has rejected. Calls `respond` as soon as the
@@ -68,6 +71,7 @@ impl Server {
 mod tests {
     use crate::config::{Config, RequestConfig, StoreConfig};
     use crate::server::Server;
+    use api::etcdserverpb::{InternalRaftRequest, PutRequest};
     use std::time::Duration;
     use testkit::Logs;
     use tokio::sync::oneshot;
@@ -96,6 +100,39 @@ mod tests {
         };
         timeout(Duration::from_secs(20), activated).await.expect("the alarm is activated");
         server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn with_tenants_the_history_does_not_fill_the_quota_unless_that_is_turned_off() {
+        for with_tenants in [true, false] {
+            let dir = tempfile::tempdir().expect("a temporary directory");
+            let store = StoreConfig {
+                quota_bytes: Some(10_000_000),
+                compact_near_quota_with_tenants: with_tenants,
+                ..<_>::default()
+            };
+            let config = Config { data_dir: dir.path().to_owned(), store, ..Config::default() };
+            let server = Server::start(config).await.expect("the directory is new");
+            assert!(server.ready().await);
+            let put = async |key: &'static str, len: usize| {
+                let put =
+                    PutRequest { key: key.into(), value: vec![0; len].into(), ..<_>::default() };
+                let request = InternalRaftRequest { put: Some(put), ..<_>::default() };
+                server.propose(request).await.expect("a valid put");
+            };
+
+            for _ in 0..5 {
+                put("/a/status", 1_000_000).await;
+            }
+            assert!(!server.compacts_near_quota() && !server.expects_compaction(7_000_000));
+
+            put("__quorate/tenants/a", 1).await;
+            assert_eq!(server.compacts_near_quota(), with_tenants);
+            // The history has 4 MB. The first request fits without it, and the second one does not.
+            assert_eq!(server.expects_compaction(7_000_000), with_tenants);
+            assert!(!server.expects_compaction(15_000_000));
+            server.stop().await;
+        }
     }
 
     #[tokio::test]

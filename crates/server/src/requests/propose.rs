@@ -1,12 +1,13 @@
 //! Proposes requests: appends them to the log, and returns the result once this member has applied them.
 //!
-//! A request is rejected before it enters the log if the apply stage lags (`apply_lag.rs`), if it is too large, if a
-//! queue is full, or if the member stops. Once a request is in the log, it can be applied even if its client receives
-//! an error, such as a timeout.
+//! A request is rejected before it enters the log if the apply stage lags (`apply_lag.rs`), if it is too large or
+//! denied (`denied.rs`), if a queue is full, or if the member stops. Once a request is in the log, it can be applied even
+//! if its client receives an error, such as a timeout.
 //!
 //! The *driver* (`stages/driver`) is the stage that runs raft. A *waiter* (`waiters.rs`) is the callback that receives
 //! the `Outcome` of a request. The field `Outcome::answer` is the request's *result*: a `Reply` or an error.
 
+mod denied;
 mod older_members;
 
 use crate::error::Error;
@@ -55,6 +56,9 @@ impl Server {
         // Members with a version before etcd 3.7 may accept a request that this member rejects, or the reverse.
         if self.older_members_may_differ(&request) {
             return self.submit_with_older_members(request, waiter, cancellation);
+        }
+        if self.seems_denied(&request) {
+            return self.submit_unless_denied(request, waiter, cancellation);
         }
         self.shared.submit_until(request, waiter, cancellation);
     }

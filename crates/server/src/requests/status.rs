@@ -180,7 +180,7 @@ impl Server {
         self.shared.cluster()
     }
 
-    /// Returns a positive number that increases after the keys with the rules of `quoratectl limit` have changed.
+    /// Returns a positive number that increases after the keys of limits, freezes or tenants have changed.
     #[must_use]
     #[inline]
     pub fn rules_version(&self) -> u64 {

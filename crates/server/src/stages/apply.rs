@@ -22,6 +22,7 @@ use crate::queues::driver::{Applied, Input};
 use crate::queues::inputs::{ApplyRequest, Defragmentation, Results, SnapshotState};
 use crate::queues::wakeup::WakingSender;
 use crate::shared::Shared;
+use crate::shared::lease_owners::LeaseOwners;
 use crate::shared::waiters::RequestResult;
 use crate::stages::snapshot;
 use crate::stages::stage::Stage;
@@ -396,11 +397,16 @@ impl<O: EventHandler> ApplyStage<O> {
                 LeaseEvent::Granted(lease) => {
                     leases.granted.inc();
                     leases.ttls.observe(u64::try_from(lease.ttl).unwrap_or_default());
+                    shared
+                        .lease_owners
+                        .write()
+                        .set(lease.id, self.machine.lessor().owner(lease.id));
                     expiry.grant(lease, now);
                 }
                 LeaseEvent::Revoked { id } => {
                     leases.revoked.inc();
                     expiry.revoke(id);
+                    shared.lease_owners.write().set(id, None);
                 }
                 LeaseEvent::Checkpointed { id, remaining } => {
                     expiry.checkpoint_applied(id, remaining, now);
@@ -480,6 +486,7 @@ impl<O: EventHandler> ApplyStage<O> {
         self.shared.snapshots.installed.store(index, Ordering::Release);
         self.shared.snapshots.store_replaced.notify_one();
         self.term = term;
+        *self.shared.lease_owners.write() = LeaseOwners::of(self.machine.lessor());
         self.shared.expiry().load(self.machine.lessor().list());
         self.shared.lease_audit.forget_creators();
         // Format: the snapshot can contain writes of an earlier version that did not check permissions. Its keys must then be

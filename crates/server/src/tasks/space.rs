@@ -10,12 +10,13 @@ use crate::server::Server;
 use crate::shared::Shared;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmType, CompactionRequest};
-use mvcc::{KeySizes, Read as _, SizeQuery};
+use mvcc::{KeyRange, KeySizes, Read as _, SizeQuery};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
+use usage::reserved::{TENANTS, TENANTS_END};
 
 /// Time between two checks while entries are applied, or the store is nearly full.
 const PERIOD: Duration = Duration::from_millis(200);
@@ -32,6 +33,10 @@ const WARNING_PERCENT: u64 = 80;
 /// The share of the quota that justifies a rewrite, a compaction, or the end of an alarm.
 const GAIN_PERCENT: u64 = 5;
 
+/// The excess over a small quota up to which puts wait for a compaction. Admitted writes reach the files later, however
+/// small the quota is.
+const EXCESS_BYTES_MIN: u64 = 256 << 20;
+
 /// Compat: scripts for etcd compact, defragment, and then expect `alarm disarm` to report the alarm. So it stays for
 /// this time after an operator has made room.
 const DISARM_DELAY: Duration = Duration::from_secs(2);
@@ -42,6 +47,37 @@ fn percent_of_quota(shared: &Shared, percent: u64) -> u64 {
 
 fn free_bytes(shared: &Shared, file_bytes: u64) -> u64 {
     shared.config.store.quota_bytes.unwrap_or(u64::MAX).saturating_sub(file_bytes)
+}
+
+impl Server {
+    /// Returns true if this member compacts the history when its store is nearly full. With tenants, that is the default,
+    /// because they cannot compact, and the history of one would stop the writes of all.
+    #[must_use]
+    pub fn compacts_near_quota(&self) -> bool {
+        let store = &self.shared.config.store;
+        let tenants = KeyRange::Between(TENANTS.as_bytes(), TENANTS_END.as_bytes());
+        store.compact_near_quota
+            || (store.compact_near_quota_with_tenants && self.view().count(tenants) > 0)
+    }
+
+    /// Returns true if [`reclaim`] is about to bring a full store below its quota, even with `bytes` more. Fast clients
+    /// can fill a small store between two of its checks.
+    #[cold]
+    pub(crate) fn expects_compaction(&self, bytes: u64) -> bool {
+        let shared = &self.shared;
+        let Some(quota) = shared.config.store.quota_bytes else { return false };
+        let excess = shared.file_bytes().saturating_add(bytes).saturating_sub(quota);
+        // The excess has a limit, because compactions can fail.
+        if !self.compacts_near_quota() || excess >= (quota / 4).max(EXCESS_BYTES_MIN) {
+            return false;
+        }
+
+        let view = self.view();
+        let space = view.space(KeyRange::ALL);
+        let history_bytes = (space.all_bytes - space.bytes).cast_unsigned();
+        let is_compacting = *shared.compacted.borrow() < view.compact_revision();
+        is_compacting || history_bytes > excess.max(percent_of_quota(shared, GAIN_PERCENT))
+    }
 }
 
 /// Frees space in a store that is nearly full.
@@ -77,7 +113,7 @@ pub(crate) async fn reclaim(server: Server) {
             defragmented_at = defragment(shared)
                 .await
                 .map(|()| (compacted, shared.file_bytes().min(usage.file_bytes)));
-        } else if shared.config.store.compact_near_quota
+        } else if server.compacts_near_quota()
             && !is_compacting
             && usage.in_use_bytes() + gain >= nearly_full
         {
@@ -94,6 +130,8 @@ async fn warn_of_quota(server: &Server, usage: &backend::Usage) {
     let unused_bytes = usage.file_bytes.saturating_sub(usage.in_use_bytes());
     let hint = if unused_bytes > sizes.bytes.max(sizes.old_bytes) {
         "unused space fills it, which the member returns by itself: if it stays, run `quoratectl defrag`"
+    } else if sizes.old_bytes > sizes.bytes && server.compacts_near_quota() {
+        "the history fills it, which the member compacts by itself: raise --quota-backend-bytes to keep more of it"
     } else if sizes.old_bytes > sizes.bytes {
         "the history fills it: run `quoratectl compaction <revision>`, and set --auto-compaction-retention or \
          --compact-near-quota"
@@ -143,7 +181,7 @@ async fn compact_older_half(server: &Server, bytes_min: u64) -> Option<()> {
         return Some(());
     }
     server.compact(CompactionRequest { revision, physical: true }).await.ok()?;
-    // Manual (disks): `--compact-near-quota` has freed space.
+    // Manual (disks): `--compact-near-quota` has freed space. It is on by default in a cluster with tenants.
     // Remedy: [Find the client that writes so much](load.md), or raise the quota.
     tracing::warn!(
         revision,
@@ -223,8 +261,7 @@ impl Alarms<'_> {
             + percent_of_quota(shared, GAIN_PERCENT);
         let has_room = is_active(shared) && free_bytes(shared, shared.file_bytes()) > needed;
         self.has_room_since = has_room.then(|| self.has_room_since.unwrap_or_else(Instant::now));
-        let delay =
-            if shared.config.store.compact_near_quota { Duration::ZERO } else { DISARM_DELAY };
+        let delay = if self.server.compacts_near_quota() { Duration::ZERO } else { DISARM_DELAY };
         if self.has_room_since.is_some_and(|since| since.elapsed() >= delay) {
             self.clear(shared.id, "the store has room again").await;
         }

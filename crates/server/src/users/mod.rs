@@ -42,6 +42,8 @@ pub struct Identity {
     revision: u64,
     /// Whether authentication was enabled when the user was identified.
     auth_was_enabled: bool,
+    /// Whether `revision` is that of a JWT.
+    is_signed: bool,
 }
 
 impl Identity {
@@ -55,6 +57,12 @@ impl Identity {
     #[must_use]
     pub fn is_anonymous(&self) -> bool {
         self.username.is_none()
+    }
+
+    /// Returns true if the same credentials give the user the present auth revision. With a JWT, it needs a new login.
+    #[must_use]
+    pub fn follows_auth_revision(&self) -> bool {
+        !self.is_anonymous() && !self.is_signed
     }
 
     /// Returns the header that names the user in an entry of the log, or `None` without a user. Its request id is 0.
@@ -206,7 +214,7 @@ pub(crate) fn identify_now(
         let username = credentials.common_name.clone();
         let username = username.filter(|_| shared.config.auth.client_cert_auth);
         let revision = if username.is_some() { shared.auth().revision() } else { 0 };
-        return Some(Ok(Identity { username, revision, auth_was_enabled: true }));
+        return Some(Ok(Identity { username, revision, auth_was_enabled: true, is_signed: false }));
     };
     let is_local = token.ends_with(LOCAL_TOKEN_SUFFIX);
     let kind = if is_local { &AuthToken::Simple } else { &shared.config.auth.token };
@@ -235,7 +243,8 @@ pub(crate) fn identify_now(
     };
     Some(match user_and_revision {
         Some((user, revision)) => {
-            Ok(Identity { username: Some(user), revision, auth_was_enabled: true })
+            let is_signed = matches!(kind, AuthToken::Jwt(_));
+            Ok(Identity { username: Some(user), revision, auth_was_enabled: true, is_signed })
         }
         None => Err(api::Error::InvalidAuthToken.into()),
     })
@@ -347,7 +356,12 @@ mod tests {
         }
         let identity = |name: &str| {
             let revision = server.auth().revision();
-            Identity { username: Some(name.into()), revision, auth_was_enabled: true }
+            Identity {
+                username: Some(name.into()),
+                revision,
+                auth_was_enabled: true,
+                is_signed: false,
+            }
         };
         let ann = identity(&user);
         let may_read =

@@ -183,6 +183,10 @@ spec:
         # An image without this setting ignores the variable.
         - name: ETCD_COMPACT_NEAR_QUOTA
           value: "true"
+        {{- else if not (regexMatch "-compact-near-quota|ETCD_COMPACT_NEAR_QUOTA" (toJson (list .Values.extraArgs .Values.extraEnv))) }}
+        # Without this variable, members would compact as soon as the cluster has tenants.
+        - name: ETCD_COMPACT_NEAR_QUOTA
+          value: "false"
         {{- end }}
         {{- /* A member rejects a setting that is both a flag and a variable. */}}
         {{- if not (regexMatch "--close-when-cut-off|ETCD_CLOSE_WHEN_CUT_OFF" (toJson (list .Values.extraArgs .Values.extraEnv))) }}

@@ -26,8 +26,12 @@ use std::fmt::Write as _;
 use std::path::Path;
 use tonic::transport::Channel;
 
-/// Permitted differences: path, caller (all if empty), and reason.
-const PERMITTED: &[(&str, &str, &str)] = &[];
+/// Calls that the subject may deny, whatever etcd does: the start of the path, the caller, and the reason.
+const PERMITTED: &[(&str, &str, &str)] = &[(
+    "/etcdserverpb.Lease/",
+    "gone",
+    "A name that is no user has no lease calls. etcd accepts its signed token for leases without keys.",
+)];
 
 /// Methods that enable or disable authentication.
 const SWITCHES: [&str; 2] = ["/etcdserverpb.Auth/AuthEnable", "/etcdserverpb.Auth/AuthDisable"];
@@ -189,8 +193,16 @@ impl Matrix {
         caller: &Caller,
         changes: Option<&Changes>,
     ) {
-        let (expected, actual) =
-            tokio::join!(reference.call(row, request, caller), subject.call(row, request, caller));
+        let (expected, actual) = if subject.is_enabled && is_permitted(row, caller) {
+            // The reference must not execute a call that the subject denies, because their states would differ.
+            let actual = subject.call(row, request, caller).await;
+            if actual.end.starts_with("PermissionDenied") {
+                return;
+            }
+            (reference.call(row, request, caller).await, actual)
+        } else {
+            tokio::join!(reference.call(row, request, caller), subject.call(row, request, caller))
+        };
         self.responses += 1;
         self.errors += u64::from(!expected.is_ok());
         if let Some(changes) = changes {
@@ -205,7 +217,7 @@ impl Matrix {
             if (old != new || expected.is_lost()) && !changes.accepts(&text) {
                 self.differences.push(text);
             }
-        } else if (expected != actual || expected.is_lost()) && !is_permitted(row, caller) {
+        } else if expected != actual || expected.is_lost() {
             self.differences.push(difference(row, request, caller, &expected, &actual));
         }
         if !row.undo_always && !expected.is_ok() && !actual.is_ok() {
@@ -222,10 +234,7 @@ impl Matrix {
 }
 
 fn is_permitted(row: &Row, caller: &Caller) -> bool {
-    let matches_entry = |(path, name, _): &(&str, &str, _)| {
-        *path == row.path && (name.is_empty() || *name == caller.name)
-    };
-    PERMITTED.iter().any(matches_entry)
+    PERMITTED.iter().any(|(path, name, _)| row.path.starts_with(path) && *name == caller.name)
 }
 
 fn difference(

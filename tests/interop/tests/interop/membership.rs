@@ -229,7 +229,7 @@ fn apply(
         let target = set.enabled.then(|| Version::parse(&set.ver).unwrap());
         cluster.set_downgrade(store, Downgrade { target });
     } else if let Some(grant) = request.lease_grant {
-        let ttl = lessor.grant(store, grant.id, grant.ttl, min_ttl()).unwrap();
+        let ttl = lessor.grant(store, grant.id, grant.ttl, min_ttl(), None).unwrap();
         assert!(ttl >= grant.ttl);
     } else if let Some(put) = request.put {
         lessor.attach(&put.key, put.lease);

@@ -167,7 +167,8 @@ impl ConsolePort {
             let caller = &caller.with_metadata(&head.headers);
             let calls = OwnCalls { grpc: &self.grpc, caller, tls: &self.tls };
             let len = gateway::content_length(&head.headers);
-            return Ok(gateway::json_response(calls.respond(name, len, body).await));
+            let response = calls.respond(name, len, body).await;
+            return Ok(response.unwrap_or_else(|error| gateway::json_response(Err(error))));
         }
         let request = Request::from_parts(head, body);
         let mut response = gateway::handle(&self.grpc, &caller, &path, request).await;

@@ -1,9 +1,13 @@
 //! Serves the calls that only the console has (`console::calls`), with the rights of its user.
 
-use crate::body::Body;
+use crate::body::{Body, Response};
+use crate::call::budget::{
+    MemoryNeed, RequestMemory, SMALL_RESPONSE_BYTES, hold_during, keep_share_until_sent,
+};
 use crate::call::caller::Caller;
 use crate::call::gate::Call;
 use crate::grpc_service::GrpcService;
+use crate::http::gateway;
 use crate::http::remote::Remote;
 use crate::methods::Method;
 use crate::services::usage;
@@ -11,8 +15,8 @@ use api::quoratepb::{ActivityRequest, StorageRequest, StorageResponse};
 use console::calls::{Cluster, MemberActivity, REQUEST_BYTES_MAX};
 use futures_util::future::join_all;
 use grpc::{Code, Status};
-use http_body_util::{BodyExt as _, Limited};
 use net::TlsOptions;
+use std::pin::pin;
 use std::time::Duration;
 
 /// The time for the response of a member, in addition to the measured period.
@@ -31,24 +35,61 @@ impl OwnCalls<'_> {
         name: &str,
         len: Option<u64>,
         body: Body,
-    ) -> Result<String, Status> {
+    ) -> Result<Response, Status> {
         self.caller.authenticated_user(self.grpc.resources.server()).await?;
-        let too_large = |_| {
-            let mebibytes = REQUEST_BYTES_MAX >> 20;
-            Self::invalid(format!("the console reads at most {mebibytes} MiB: use quoratectl"))
-        };
-        let receive = async {
-            let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await.map_err(too_large)?;
-            Ok(body.to_bytes())
-        };
-        let len_max = len.unwrap_or(u64::MAX).min(REQUEST_BYTES_MAX as u64);
-        let budget = self.grpc.resources.budget();
-        let (body, mut share) = budget.receive(&self.caller.connection, len_max, receive).await?;
-        if let Some(share) = &mut share {
-            share.shrink_to(body.len() as u64);
-        }
-        Ok(console::calls::respond(self, name, &body).await?.to_string())
+        let (budget, connection) = (self.grpc.resources.budget(), &self.caller.connection);
+        let mut memory = budget.for_request(connection);
+        let request = receive(body, len, &mut memory).await?;
+
+        let estimate_max = memory.at_most_budget(usize::MAX);
+        let bytes =
+            Self::run_blocking(|| console::calls::memory_bytes(name, &request, estimate_max));
+        memory.reserve(bytes, request.len()).await?;
+
+        let call = pin!(async move {
+            let text = console::calls::respond(self, name, &request).await?;
+            drop(request);
+
+            let len = text.len() as u64;
+            let share = if len > SMALL_RESPONSE_BYTES.get() {
+                Some(budget.reserve(connection, MemoryNeed::Whole(len)).await?)
+            } else {
+                None
+            };
+            Ok::<_, Status>(keep_share_until_sent(gateway::json_response(Ok(text)), share))
+        });
+        hold_during(Some(memory), call).await
     }
+}
+
+/// Receives the body of a call. Without an announced `len`, it counts as the largest one.
+async fn receive(
+    mut body: Body,
+    len: Option<u64>,
+    memory: &mut RequestMemory,
+) -> Result<Vec<u8>, Status> {
+    let too_large = || {
+        let mebibytes = REQUEST_BYTES_MAX >> 20;
+        OwnCalls::invalid(format!("the console reads at most {mebibytes} MiB: use quoratectl"))
+    };
+    let len = len.map(|len| usize::try_from(len).unwrap_or(usize::MAX));
+    let expected_len = len.unwrap_or_else(|| memory.at_most_budget(REQUEST_BYTES_MAX));
+    if expected_len > REQUEST_BYTES_MAX {
+        return Err(too_large());
+    }
+
+    let mut request = Vec::new();
+    while let Some(frame) = memory.next_frame(&mut body, expected_len.max(request.len())).await? {
+        let frame = frame.map_err(|_| Status::new(Code::Cancelled, "context canceled"))?;
+        if request.is_empty() {
+            request.reserve_exact(len.unwrap_or(0));
+        }
+        request.extend_from_slice(&frame.into_data().unwrap_or_default());
+        if request.len() > REQUEST_BYTES_MAX {
+            return Err(too_large());
+        }
+    }
+    Ok(request)
 }
 
 impl Cluster for OwnCalls<'_> {

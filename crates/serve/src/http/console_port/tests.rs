@@ -46,11 +46,11 @@ const CONSOLE_HEADERS: &str = "host: localhost:1\norigin: http://localhost:1\n\
 async fn only_a_call_that_may_be_large_waits_for_memory() {
     let member = Member::start().await;
     let port = port(&member, "http://127.0.0.1:1", &ConsoleSettings::default());
-    let (budget, caller) = (member.grpc.resources.budget(), Caller::default());
+    let budget = member.grpc.resources.budget();
     for (length, must_wait) in
         [("content-length: 14", false), ("content-length: 1000000", true), ("", true)]
     {
-        let all_memory = budget.reserve_request(&caller.connection, 1 << 40).unwrap();
+        let all_memory = budget.take_all_shares();
         let fields = format!("{CONSOLE_HEADERS}\n{length}");
         let mut call = Box::pin(send(&port, "POST /v3/console/describe", &fields));
         assert_eq!(call.as_mut().now_or_never().is_none(), must_wait, "{length}");
@@ -59,6 +59,29 @@ async fn only_a_call_that_may_be_large_waits_for_memory() {
             assert!(call.await.1.contains("values: specify a list"), "{length}");
         }
     }
+    member.server.stop().await;
+}
+
+#[tokio::test]
+async fn an_import_counts_at_its_decoded_size() {
+    let requests = server::config::RequestConfig { memory_budget: 2 << 20, ..<_>::default() };
+    let member = Member::start_with(server::Config { requests, ..<_>::default() }).await;
+    let (grpc, caller, tls) = (&member.grpc, &Caller::default(), &TlsOptions::default());
+    let read_file = async |keys: usize| {
+        let line = |number| format!("{{\"key\":\"/users/{number:07}\",\"value\":\"on\"}}\n");
+        let file = String::from_iter((0..keys).map(line));
+        let calls = OwnCalls { grpc, caller, tls };
+        calls.respond("read-file", Some(file.len() as u64), whole(file)).await
+    };
+
+    let free = grpc.resources.budget().free();
+    let response = read_file(5_000).await.expect("the file fits");
+    assert!(grpc.resources.budget().free() < free, "the response counts until it is sent");
+    drop(response);
+
+    // The file itself has less than half of the budget.
+    let error = read_file(20_000).await.expect_err("the keys do not fit");
+    assert!(error.message.contains("--memory-budget"), "{error}");
     member.server.stop().await;
 }
 

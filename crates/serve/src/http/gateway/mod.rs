@@ -9,6 +9,7 @@
 //!
 //! Source: `github.com/grpc-ecosystem/grpc-gateway/v2/runtime`, and `rpc.pb.gw.go` of etcd.
 
+mod counted_socket;
 mod deadline;
 mod openapi;
 mod request;
@@ -19,6 +20,7 @@ mod web_socket;
 use super::path::unescape;
 use super::remote::Remote;
 use crate::body::{Body, Response, in_parts, whole};
+use crate::call::budget::hold_during;
 use crate::call::caller::{Caller, Metadata as _};
 use crate::call::refusals::Failure;
 use crate::grpc::handler::CallReplies;
@@ -31,6 +33,7 @@ use grpc::{Code, Status};
 use http::{HeaderMap, Request, StatusCode, header};
 use member::Version;
 use response::error_response;
+use std::pin::pin;
 
 /// The prefix of all paths.
 const PATH: &str = "/v3/";
@@ -130,30 +133,29 @@ async fn call_method(
     // execute the call.
     let remote = request.extensions().get::<Remote>().cloned();
     let replies = deadline.limit(async {
-        let has_one_message = !grpc_method.has_request_stream();
         let announced_len = content_length(request.headers());
-        let mut reader = request::JsonReader::new(request.into_body(), request::json_max(max));
-        let len = match announced_len {
-            Some(len) => len,
-            None => reader.estimate_len().await,
-        };
-        let len = len.min(2 * max as u64);
-        let requests = request::messages(method, has_one_message, max, reader);
-        let requests = grpc.resources.budget().receive(&caller.connection, len, requests).await;
+        let memory = grpc.resources.budget().for_request(&caller.connection);
+        let reader = request::JsonReader::new(
+            request.into_body(),
+            announced_len,
+            request::json_max(max),
+            memory,
+        );
+        let requests = request::messages(method, grpc_method, max, reader).await;
         // The call has not started yet, so even a streaming method returns this error in the unary format.
-        let (requests, share) = requests.map_err(|error| {
-            let (server, caller) = (grpc.resources.server(), &caller.with_metadata(&headers));
-            Failure { server, caller, method: grpc_method, error: &error }
+        let (requests, memory) = requests.map_err(|error| {
+            let caller = &caller.with_metadata(&headers);
+            Failure { resources: &grpc.resources, caller, method: grpc_method, error: &error }
                 .record(crate::call::request::Request::Stream);
             error_response(&error)
         })?;
-        // A lock can wait for a long time.
-        let _share = share.filter(|_| grpc_method.is_key_request());
-        let replies = match remote {
-            Some(remote) => remote.call(grpc, grpc_method, &headers, caller, requests).await,
-            None => grpc.call(grpc_method, &headers, caller, requests).await,
-        };
-        replies.map_err(|status| response_for_error(&status))
+        let call = pin!(async {
+            match remote {
+                Some(remote) => remote.call(grpc, grpc_method, &headers, caller, requests).await,
+                None => grpc.call(grpc_method, &headers, caller, requests).await,
+            }
+        });
+        hold_during(memory, call).await.map_err(|status| response_for_error(&status))
     });
     match replies.await {
         Ok(Ok(CallReplies::One(reply))) => response::unary_response(method, reply),
@@ -310,10 +312,10 @@ mod tests {
             handle(&member.grpc, &caller, "/v3/kv/put", request).await.status()
         };
         let budget = member.grpc.resources.budget();
-        let all_memory = budget.reserve_request(&caller.connection, 1 << 40).expect("a share");
+        let all_memory = budget.take_all_shares();
         assert_eq!(put(25_000).await, StatusCode::OK);
 
-        let mut large = std::pin::pin!(put(250_000));
+        let mut large = pin!(put(250_000));
         assert!(tokio::time::timeout(Duration::from_millis(200), &mut large).await.is_err());
         assert!(unsent_parts.load(Ordering::Relaxed) > 80, "the body was read without a share");
         drop(all_memory);

@@ -2,11 +2,12 @@
 
 use super::message_types;
 use crate::body::Body;
-use crate::call::budget::REQUEST_WINDOW_BYTES;
+use crate::call::budget::{RequestMemory, SMALL_REQUEST_BYTES, UNCOUNTED_BYTES};
 use crate::grpc::OVERHEAD_BYTES;
 use crate::grpc::handler::Messages;
+use crate::methods;
 use api::schema::{Message, Method};
-use bytes::{Buf as _, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use encoding_rs::{Encoding, UTF_8};
 use futures_util::stream::{self, StreamExt as _};
 use grpc::{Code, Status};
@@ -38,24 +39,37 @@ limits::limit! {
 }
 
 /// Returns the JSON values in `reader` as encoded protobuf messages. As over gRPC, the size limit of a message is
-/// `max_request_bytes` plus `OVERHEAD_BYTES`; the stream yields an error for a larger one. `has_one_message` is false
-/// for methods whose client sends a stream of messages. If the JSON of a message after the first is invalid or exceeds
-/// `json_max`, the stream ends without an error.
+/// `max_request_bytes` plus `OVERHEAD_BYTES`; the stream yields an error for a larger one. If the JSON of a message after
+/// the first is invalid or exceeds `json_max`, the stream ends without an error.
+///
+/// If the method has only one message, its memory is returned too.
 ///
 /// # Errors
-/// The JSON of the first message is invalid, incomplete or too long.
+/// The JSON of the first message is invalid, incomplete or too long, or there is no memory for it.
 pub(super) async fn messages(
     method: &'static Method,
-    has_one_message: bool,
+    grpc_method: methods::Method,
     max_request_bytes: usize,
     mut reader: JsonReader,
-) -> Result<Messages, Status> {
+) -> Result<(Messages, Option<RequestMemory>), Status> {
     let [request_type, _] = message_types(method);
-    let first = match reader.next(request_type, has_one_message).await? {
-        // Compat: an empty body means an empty message.
-        None if has_one_message => Some(Vec::new()),
-        first => first,
+    let max = max_request_bytes + OVERHEAD_BYTES;
+    let check_len = move |message: Vec<u8>| match message.len() {
+        len if len > max => Err(grpc::message_too_large(len, max)),
+        _ => Ok(Bytes::from(message)),
     };
+
+    if !grpc_method.has_request_stream() {
+        // Compat: an empty body means an empty message.
+        let message = check_len(reader.next(request_type, true).await?.unwrap_or_default());
+        let mut memory = reader.into_memory();
+        if let Ok(message) = &message {
+            memory.received(grpc_method, message).await?;
+        }
+        return Ok((stream::iter([message]).boxed(), Some(memory)));
+    }
+
+    let first = reader.next(request_type, false).await?;
     let rest = stream::unfold(Some(reader), move |reader| async move {
         let mut reader = reader?;
         match reader.next(request_type, false).await {
@@ -64,16 +78,13 @@ pub(super) async fn messages(
             Err(_) if reader.is_interrupted => {
                 Some((Err(Status::new(Code::Cancelled, "context canceled")), None))
             }
+            Err(error) if reader.lacks_memory => Some((Err(error), None)),
             // Compat: an invalid message after the first causes no error. It only ends the client's side of the stream.
             Err(_) => None,
         }
     });
-    let max = max_request_bytes + OVERHEAD_BYTES;
-    let messages = stream::iter(first.map(Ok)).chain(rest).map(move |message| match message? {
-        message if message.len() > max => Err(grpc::message_too_large(message.len(), max)),
-        message => Ok(message.into()),
-    });
-    Ok(messages.boxed())
+    let messages = stream::iter(first.map(Ok)).chain(rest).map(move |message| check_len(message?));
+    Ok((messages.boxed(), None))
 }
 
 /// Returns the metadata of the gRPC call for the headers of an HTTP request: `Authorization`, and the headers that
@@ -151,33 +162,76 @@ pub(super) struct JsonReader {
     has_ended: bool,
     /// The client disconnected before the end of the body.
     is_interrupted: bool,
+    /// The memory budget has rejected a value.
+    lacks_memory: bool,
+    /// The value of `content-length`.
+    announced_len: Option<u64>,
     scanner: ValueScanner,
+    memory: RequestMemory,
 }
 
 impl JsonReader {
-    pub(super) fn new(body: Body, limit: usize) -> JsonReader {
-        let (buffer, scanner) = (BytesMut::new(), ValueScanner::default());
-        JsonReader { body, buffer, limit, has_ended: false, is_interrupted: false, scanner }
+    pub(super) fn new(
+        body: Body,
+        announced_len: Option<u64>,
+        limit: usize,
+        memory: RequestMemory,
+    ) -> JsonReader {
+        JsonReader {
+            body,
+            buffer: BytesMut::new(),
+            limit,
+            has_ended: false,
+            is_interrupted: false,
+            lacks_memory: false,
+            announced_len,
+            scanner: ValueScanner::default(),
+            memory,
+        }
     }
 
-    /// Returns the memory that the next value needs, for a body that announces no length. A value that does not end
-    /// within the window of a request counts as the largest one.
-    pub(super) async fn estimate_len(&mut self) -> u64 {
-        let is_received = self.receive(REQUEST_WINDOW_BYTES as usize).await;
-        (if is_received { self.buffer.len() } else { self.limit }) as u64
+    fn into_memory(self) -> RequestMemory {
+        self.memory
     }
 
-    /// Reads until the next value or the body ends. Returns false if `buffer` exceeds `limit` before that.
-    async fn receive(&mut self, limit: usize) -> bool {
+    /// Returns the memory for the only value of a body. Without an announced length, a large one counts as the largest.
+    fn expected_len(&self) -> usize {
+        let received = self.buffer.len();
+        let announced = self.announced_len.map(|len| usize::try_from(len).unwrap_or(usize::MAX));
+        match announced {
+            Some(len) if len > SMALL_REQUEST_BYTES => len.min(self.limit),
+            None if received > SMALL_REQUEST_BYTES => {
+                self.memory.at_most_budget(self.limit).max(received)
+            }
+            _ => received,
+        }
+    }
+
+    /// Reads until the next value or the body ends.
+    ///
+    /// # Errors
+    /// `buffer` exceeds `limit` before that, or there is no memory for it.
+    async fn receive(&mut self, has_one_message: bool) -> Result<(), Status> {
         loop {
             self.skip_byte_order_mark();
             if self.scanner.has_value(&self.buffer) || self.has_ended || self.is_interrupted {
-                return true;
+                return Ok(());
             }
-            if self.buffer.len() > limit {
-                return false;
+            if self.buffer.len() > self.limit {
+                let text = format!("the request has more than {} bytes of JSON", self.limit);
+                return Err(Status::new(Code::ResourceExhausted, text));
             }
-            match self.body.frame().await {
+
+            let frame = if has_one_message {
+                let len = self.expected_len();
+                self.memory.next_frame(&mut self.body, len).await?
+            } else {
+                let counted = self.memory.count(self.buffer.len());
+                self.lacks_memory = counted.is_err();
+                counted?;
+                self.body.frame().await
+            };
+            match frame {
                 // Trailers are ignored.
                 Some(Ok(frame)) => {
                     self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
@@ -205,21 +259,18 @@ impl JsonReader {
     }
 
     /// Converts the next JSON value, and returns it as an encoded message of `message_type`. Returns `None` at the
-    /// end of the body. Errors for invalid JSON start with "Failed to decode request", unless `omits_prefix` is set.
+    /// end of the body. Errors for invalid JSON start with "Failed to decode request", unless the call has one message.
     async fn next(
         &mut self,
         message_type: &'static Message,
-        omits_prefix: bool,
+        has_one_message: bool,
     ) -> Result<Option<Vec<u8>>, Status> {
         let invalid = |error: String| {
             let error =
-                if omits_prefix { error } else { format!("Failed to decode request: {error}") };
+                if has_one_message { error } else { format!("Failed to decode request: {error}") };
             Status::new(Code::InvalidArgument, error)
         };
-        if !self.receive(self.limit).await {
-            let text = format!("the request has more than {} bytes of JSON", self.limit);
-            return Err(Status::new(Code::ResourceExhausted, text));
-        }
+        self.receive(has_one_message).await?;
         if self.is_interrupted {
             return Err(invalid("unexpected EOF".to_owned()));
         }
@@ -229,6 +280,10 @@ impl JsonReader {
         let (bytes, end) = transcode::from_json(message_type, &self.buffer)
             .map_err(|error| invalid(format!("{error}{}", encoding_hint(&self.buffer))))?;
         self.buffer.advance(end);
+        // An idle stream must not keep the memory of its largest value.
+        if end > UNCOUNTED_BYTES.max(self.buffer.len()) {
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
         self.scanner = ValueScanner::default();
         Ok(Some(bytes))
     }
@@ -248,9 +303,41 @@ fn encoding_hint(body: &[u8]) -> &'static str {
 mod tests {
     use super::*;
     use crate::body::{in_parts, whole};
+    use crate::call::budget::Budget;
+    use crate::call::connection::Connection;
     use api::etcdserverpb::WatchRequest;
-    use bytes::Bytes;
     use prost::Message as _;
+
+    fn new_reader(body: Body, limit: usize) -> JsonReader {
+        JsonReader::new(body, None, limit, RequestMemory::plenty())
+    }
+
+    async fn read_all(
+        grpc_method: methods::Method,
+        max: usize,
+        reader: JsonReader,
+    ) -> Vec<Result<Bytes, Status>> {
+        let method = Method::by_name(grpc_method.name()).expect("the method exists");
+        let messages = messages(method, grpc_method, max, reader).await;
+        messages.expect("the first message is valid").0.collect().await
+    }
+
+    #[tokio::test]
+    async fn an_unfinished_later_message_ends_its_stream_if_the_backlog_is_full() {
+        let budget = Budget::new(16 << 20, 0, <_>::default());
+        let connection = Connection::default();
+        let mut other_streams = budget.for_request(&connection);
+        other_streams.count(2 << 20).expect("the backlog is empty");
+
+        let start = r#"{}{"create_request":{"key":""#.to_owned();
+        let parts = [start, "A".repeat(2_000_000)].map(|part| Ok::<_, Status>(Bytes::from(part)));
+        let body = in_parts(stream::iter(parts));
+        let reader = JsonReader::new(body, None, 4 << 20, budget.for_request(&connection));
+        let messages = read_all(methods::Method::Watch, 2 << 20, reader).await;
+        let codes = messages.into_iter().map(|message| message.err().map(|status| status.code));
+        assert_eq!(codes.collect::<Vec<_>>(), [None, Some(Code::ResourceExhausted)]);
+        assert_eq!(budget.backlog_bytes(), 2 << 20);
+    }
 
     #[tokio::test]
     async fn json_messages_are_read_with_any_chunk_size() {
@@ -260,7 +347,7 @@ mod tests {
         for len in [1, 3, 1000] {
             let parts: Vec<_> = text.as_bytes().chunks(len).map(Bytes::copy_from_slice).collect();
             let body = in_parts(stream::iter(parts.into_iter().map(Ok::<_, Status>)));
-            let mut reader = JsonReader::new(body, 1000);
+            let mut reader = new_reader(body, 1000);
             let mut messages = Vec::new();
             while let Some(bytes) = reader.next(message, false).await.expect("the JSON is valid") {
                 messages.push(
@@ -273,21 +360,16 @@ mod tests {
     }
 
     async fn stream_messages(text: String, max: usize) -> Vec<Result<Bytes, Status>> {
-        let method = Method::by_name("etcdserverpb.Watch/Watch").expect("the method exists");
-        let messages =
-            messages(method, false, max, JsonReader::new(whole(text), json_max(max))).await;
-        messages.expect("the first message is valid").collect().await
+        read_all(methods::Method::Watch, max, new_reader(whole(text), json_max(max))).await
     }
 
     /// An empty body counts as one empty message, unless the client sends a stream. A stream then has no messages.
     #[tokio::test]
     async fn an_empty_body_is_an_empty_message() {
-        let method = Method::by_name("etcdserverpb.Maintenance/Status").expect("the method exists");
-        for (has_one_message, expected) in [(true, vec![Ok(Bytes::new())]), (false, vec![])] {
-            let reader = JsonReader::new(whole(" \n"), 1000);
-            let messages = messages(method, has_one_message, 1000, reader).await;
-            let messages: Vec<_> = messages.expect("a valid body").collect().await;
-            assert_eq!(messages, expected);
+        for (method, expected) in
+            [(methods::Method::Status, vec![Ok(Bytes::new())]), (methods::Method::Watch, vec![])]
+        {
+            assert_eq!(read_all(method, 1000, new_reader(whole(" \n"), 1000)).await, expected);
         }
     }
 
@@ -309,12 +391,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_disconnect_cancels_the_call() {
-        let method = Method::by_name("etcdserverpb.Watch/Watch").expect("the method exists");
         let parts =
             [Ok("{}{}".into()), Err(Status::new(Code::Unknown, "the connection is closed"))];
-        let reader = JsonReader::new(in_parts(stream::iter(parts)), 1000);
-        let messages = messages(method, false, 1000, reader).await;
-        let messages: Vec<_> = messages.expect("the first message is valid").collect().await;
+        let reader = new_reader(in_parts(stream::iter(parts)), 1000);
+        let messages = read_all(methods::Method::Watch, 1000, reader).await;
         let codes = messages.into_iter().map(|message| message.err().map(|status| status.code));
         assert_eq!(codes.collect::<Vec<_>>(), [None, None, Some(Code::Cancelled)]);
     }
@@ -350,7 +430,7 @@ mod tests {
         let read = async |body: &[u8], chunk_len: usize| {
             let parts: Vec<_> = body.chunks(chunk_len).map(Bytes::copy_from_slice).collect();
             let body = in_parts(stream::iter(parts.into_iter().map(Ok::<_, Status>)));
-            JsonReader::new(body, 1000).next(message, true).await
+            new_reader(body, 1000).next(message, true).await
         };
         let json = br#"{"key":"YQ=="}"#;
         let plain = read(json, 100).await.expect("valid JSON");
@@ -377,7 +457,7 @@ mod tests {
             let start = format!("{{\"key\":\"YQ==\"{}", " ".repeat(len - 13));
             assert_eq!(start.len(), len);
             let parts = [start, "}".to_owned()].map(|part| Ok::<_, Status>(part.into()));
-            let mut reader = JsonReader::new(in_parts(stream::iter(parts)), json_max(10));
+            let mut reader = new_reader(in_parts(stream::iter(parts)), json_max(10));
             let result = reader.next(message, true).await;
             assert_eq!(result.is_ok(), is_accepted, "{result:?}");
         }
@@ -386,7 +466,7 @@ mod tests {
     #[tokio::test]
     async fn an_incomplete_value_above_the_json_limit_is_rejected() {
         let body = whole(format!("{{\"key\":\"{}", "a".repeat(2000)));
-        let mut reader = JsonReader::new(body, 1000);
+        let mut reader = new_reader(body, 1000);
         let message = Message::by_name("etcdserverpb.PutRequest").expect("the message type exists");
         let rejected = reader.next(message, true).await.expect_err("the request is too large");
         assert_eq!(rejected.code, Code::ResourceExhausted);

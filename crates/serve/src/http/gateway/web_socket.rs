@@ -6,6 +6,7 @@
 //! Source: `github.com/tmc/grpc-websocket-proxy`.
 
 use super::call_method;
+use super::counted_socket::CountedSocket;
 use super::request::json_max;
 use crate::body::{Body, Response, in_parts};
 use crate::call::caller::Caller;
@@ -20,6 +21,7 @@ use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
 use net::boxed;
 use std::convert::Infallible;
+use tokio::io::AsyncWriteExt as _;
 use tokio::sync::mpsc;
 use tokio_websockets::{Config, Limits, Message, ServerBuilder, WebSocketStream};
 
@@ -31,6 +33,10 @@ limits::limit! {
 
 /// The time in which a client can read why its message was refused.
 const REFUSAL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// The first byte of a closing frame, and its code "try again later" (RFC 6455, sections 5.5.1 and 11.7).
+const CLOSE_FRAME: u8 = 0x88;
+const TRY_AGAIN_LATER: u16 = 1013;
 
 /// The name of the cookie with a token.
 const COOKIE: &str = "token";
@@ -70,11 +76,12 @@ pub(super) fn accept_upgrade(
             Ok(stream) => {
                 let payload_max =
                     Some(json_max(grpc.resources.server().config().requests.max_request_bytes));
+                let memory = grpc.resources.budget().for_request(&caller.connection);
                 // Compat: each line of the response is sent as one frame of any length.
                 let socket = ServerBuilder::new()
                     .config(Config::default().frame_size(usize::MAX))
                     .limits(Limits::default().max_payload_len(payload_max))
-                    .serve(TokioIo::new(stream));
+                    .serve(CountedSocket::new(TokioIo::new(stream), memory));
                 serve(&grpc, &caller, &path, head, socket).await;
             }
             Err(error) => {
@@ -136,13 +143,17 @@ async fn serve<S>(
     caller: &Caller,
     path: &str,
     head: Request<()>,
-    socket: WebSocketStream<S>,
+    socket: WebSocketStream<CountedSocket<S>>,
 ) where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
 {
+    let unfinished = socket.get_ref().unfinished();
     let (mut out, mut incoming) = socket.split();
     let mut has_failed = false;
-    let messages = incoming.by_ref().inspect(|message| has_failed = message.is_err());
+    let messages = incoming.by_ref().inspect(|message| match message {
+        Ok(message) => unfinished.finished(message),
+        Err(_) => has_failed = true,
+    });
     let (body, read_messages) = message_body(messages);
     let mut request = head.map(|()| body);
     *request.method_mut() = http::Method::POST;
@@ -175,14 +186,33 @@ async fn serve<S>(
     }
 }
 
-/// Sends the closing frame that the library has queued for an invalid message, which names the limit of a large one. Then
-/// discards the rest of that message, because closing a socket with unread data would also destroy the frame.
-async fn refuse<S>(mut socket: WebSocketStream<S>) -> Result<u64, tokio_websockets::Error>
+/// Sends the closing frame that the library has queued for an invalid message, which names the limit of a large one, or
+/// a frame with the error of the memory budget. Then discards the rest of that message, because closing a socket with unread
+/// data would also destroy the frame.
+async fn refuse<S>(
+    mut socket: WebSocketStream<CountedSocket<S>>,
+) -> Result<u64, tokio_websockets::Error>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
 {
     socket.flush().await?;
+
+    // The library sends nothing after a failed read.
+    let frame = socket.get_ref().rejection().map(|error| close_frame(&error.message));
+    if let Some(frame) = frame {
+        socket.get_mut().write_all(&frame).await?;
+        socket.get_mut().flush().await?;
+    }
     Ok(tokio::io::copy(socket.get_mut(), &mut tokio::io::sink()).await?)
+}
+
+/// Encodes the frame that closes a WebSocket for lack of memory. `reason` is in ASCII.
+fn close_frame(reason: &str) -> Vec<u8> {
+    let mut payload = [&TRY_AGAIN_LATER.to_be_bytes()[..], reason.as_bytes()].concat();
+    // The limit for a control frame.
+    payload.truncate(125);
+    let len = u8::try_from(payload.len()).expect("the payload was truncated");
+    [&[CLOSE_FRAME, len][..], &payload[..]].concat()
 }
 
 /// Splits a response into lines. Only new data is searched for a line feed. The response to a unary call is one long
@@ -246,12 +276,13 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::call::budget::{Budget, RequestMemory};
     use crate::testing::Member;
     use futures_util::{FutureExt as _, stream};
     use std::cell::Cell;
     use std::time::Duration;
     use testkit::Logs;
-    use tokio::io::duplex;
+    use tokio::io::{AsyncReadExt as _, duplex};
     use tokio::time::timeout;
     use tracing::Level;
 
@@ -360,12 +391,42 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_unfinished_message_closes_its_socket_if_the_backlog_is_full() {
+        let (member, caller) = (Member::start().await, Caller::default());
+        let budget = Budget::new(16 << 20, 0, <_>::default());
+        let mut other_sockets = budget.for_request(&caller.connection);
+        other_sockets.count(2 << 20).expect("the backlog is empty");
+        let (mut client, server) = duplex(1 << 16);
+        let socket = CountedSocket::new(server, budget.for_request(&caller.connection));
+        let socket = ServerBuilder::new().serve(socket);
+
+        // A text frame with a mask of zeros, without its last byte.
+        let header = [&[0x81, 0xff][..], &2_000_001_u64.to_be_bytes()[..], &[0; 4][..]].concat();
+        let send = async move {
+            client.write_all(&header).await.expect("the server reads");
+            // A busy machine can close the socket before all data is discarded.
+            let _ = client.write_all(&vec![b' '; 2_000_000]).await;
+            client.shutdown().await.expect("the pipe is open");
+            let mut response = Vec::new();
+            client.read_to_end(&mut response).await.expect("the server closes the socket");
+            response
+        };
+        let call = serve(&member.grpc, &caller, "/v3/kv/put", Request::new(()), socket);
+        let ((), response) = tokio::join!(call, send);
+
+        assert_eq!(response, b"\x88\x1f\x03\xf5etcdserver: too many requests");
+        assert_eq!(budget.backlog_bytes(), 2 << 20);
+        member.server.stop().await;
+    }
+
+    #[tokio::test]
     async fn a_call_ends_if_writing_to_its_socket_fails() {
         let member = Member::start().await;
         // Reading from the socket waits forever, and writing to it fails.
         let ((_client_writer, reader), (client_reader, writer)) = (duplex(100), duplex(100));
         drop(client_reader);
-        let socket = ServerBuilder::new().serve(tokio::io::join(reader, writer));
+        let socket = CountedSocket::new(tokio::io::join(reader, writer), RequestMemory::plenty());
+        let socket = ServerBuilder::new().serve(socket);
         // The response is an error, because there is no such method.
         let caller = Caller::default();
         let call = serve(&member.grpc, &caller, "/v3/none", Request::new(()), socket);

@@ -48,7 +48,7 @@ pub(crate) async fn history(
     // `count` records the read in the usage statistics.
     reader.count(&key, revisions.len() as u64, bytes);
     let header = Some(call.server().headers().at(view.revision()));
-    let compact_revision = view.compact_revision().max(0);
+    let compact_revision = view.history_start(&key);
     let response = HistoryResponse { header, revisions, more, compact_revision };
     Ok(BudgetedResponse { response, share })
 }

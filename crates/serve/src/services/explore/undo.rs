@@ -22,13 +22,13 @@ use auth::Access;
 use bytes::Bytes;
 use client::internal::steps::entry_key;
 use grpc::{Code, Status};
-use mvcc::{KeyRange, Read as _, Restoration, RestoredKey, View};
+use mvcc::{KeyFilter, KeyRange, Read as _, Restoration, RestoredKey, View};
 use prost::Message as _;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use usage::Forecast;
+use usage::{Forecast, reserved};
 
 /// Estimated bytes of memory that an undo needs for the file positions of all old values, and for the values that
 /// are being written. The estimate assumes a million changed keys, but an undo may have more. An undo reserves
@@ -76,7 +76,7 @@ pub(crate) async fn restore(
     if key.is_empty() {
         return Err(api::Error::EmptyKey.into());
     }
-    let changes = Vec::from_iter(keys.into_iter().map(
+    let mut changes = Vec::from_iter(keys.into_iter().map(
         |api::quoratepb::RestoredKey { old, present_revision }| {
             let old = old.unwrap_or_default();
             Change {
@@ -99,6 +99,9 @@ pub(crate) async fn restore(
             "keys: all keys must be in the range of the request",
         ));
     }
+    let is_selected = key_filter(&key, &range_end);
+    changes.retain(|change| is_selected(&change.key));
+
     let request = UndoRequest {
         key,
         range_end,
@@ -109,6 +112,15 @@ pub(crate) async fn restore(
         include_locks,
     };
     start(call, request, Some(changes)).await
+}
+
+/// Selects the reserved keys only if the range has no others. Users and roles do not go back with an undo, so the
+/// descriptions of tenants, their limits and the freezes must not either.
+fn key_filter(key: &[u8], range_end: &[u8]) -> KeyFilter {
+    if reserved::contains(key, range_end) {
+        return |_| true;
+    }
+    |key| !reserved::is_key(key)
 }
 
 async fn start(
@@ -181,8 +193,9 @@ impl Undo<'_> {
         // `in_turn` runs the closure on a blocking thread, and limits how many large reads run at the same time.
         let restoration = self.reader.in_turn(move || {
             let UndoRequest { key, range_end, revision, unchanged_since, .. } = request;
+            let is_selected = key_filter(&key, &range_end);
             let changed = (busy_keys == BusyKeys::Fail)
-                .then(|| view.changed_after(KeyRange::new(&key, &range_end), busy_after));
+                .then(|| view.changed_after(KeyRange::new(&key, &range_end), busy_after, is_selected));
             if let Some(key) = changed.flatten() {
                 let key = go::quote(&key);
                 return Err(conflict(format!(
@@ -191,7 +204,7 @@ impl Undo<'_> {
                 )));
             }
             // A `Restoration` produces the necessary changes in parts, one part for each transaction.
-            view.restoration(&key, &range_end, revision).map_err(|error| read_status(&error))
+            view.restoration(&key, &range_end, revision, is_selected).map_err(|error| read_status(&error))
         });
         let restoration = restoration.await??;
         let mut restoration = self.check_space(restoration).await?;
@@ -459,7 +472,7 @@ impl Policy {
             BusyKeys::Skip => {
                 has_changed
                     || view
-                        .changed_after(KeyRange::new(&change.key, b""), self.busy_after)
+                        .changed_after(KeyRange::new(&change.key, b""), self.busy_after, |_| true)
                         .is_some()
             }
             BusyKeys::Overwrite => false,

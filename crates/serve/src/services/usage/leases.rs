@@ -33,6 +33,7 @@ pub(crate) async fn leases(
     server.linearizable().await.map_err(status)?;
     let identity = call.caller().authenticated_user(server).await?;
     let mut ids = server.leases().await.map_err(status)?;
+    call.resources().border(&identity)?.keep_visible_leases(&mut ids);
     ids.sort_unstable();
     let mut keys = Vec::new();
     for ids in ids.chunks(CHECKED_LEASES_MAX.get()) {

@@ -132,7 +132,7 @@ async fn grants_and_renewals_record_their_clients() {
     // Lease 7 does not exist, so it gets no row.
     let leases = vec![id, 7];
     for id in &leases {
-        lease::renew(&member.server, &renewing, *id).await.expect("root may renew");
+        lease::renew(member.resources(), &renewing, *id).await.expect("root may renew");
     }
     let call = member.call(&root, Method::UsageLeaseClients).await;
     let response = lease_clients(call, LeaseClientsRequest { leases }).await.expect("root may");
@@ -217,7 +217,7 @@ async fn calls_without_keys_count_for_their_methods() {
     {
         member.call(&caller, method).await;
     }
-    lease::renew(&member.server, &caller, 7).await.expect("a missing lease is no error");
+    lease::renew(member.resources(), &caller, 7).await.expect("a missing lease is no error");
     let rows = rows(&member, &caller, Group::Prefix).await;
     let rows = rows.iter().filter(|row| row.client == "10.0.0.1");
     let rows: Vec<_> = rows

@@ -27,7 +27,6 @@ use api::etcdserverpb::{
     DeleteRangeRequest, InternalRaftRequest, RangeRequest, RequestHeader, RequestOp, TxnRequest,
 };
 use apply::{Permissions, Reply};
-use auth::AuthInfo;
 use member::Version;
 use net::boxed;
 
@@ -55,6 +54,14 @@ impl Server {
         cancellation: Option<Cancellation>,
     ) {
         let waiter = match &mut request.txn {
+            Some(txn) if request.header.is_some() => {
+                let original = InternalRaftRequest {
+                    header: request.header.clone(),
+                    txn: Some(txn.clone()),
+                    ..InternalRaftRequest::default()
+                };
+                add_checks(txn, with_request_to_repeat(original, waiter))
+            }
             Some(txn) => add_checks(txn, waiter),
             None => waiter,
         };
@@ -112,11 +119,7 @@ impl Server {
     async fn check_permissions(&self, request: &InternalRaftRequest) -> Result<ProposeAs, Error> {
         self.linearizable().await?;
         let auth = self.auth();
-        let header = request.header.as_ref();
-        let user = header.map_or_else(AuthInfo::default, |header| AuthInfo {
-            username: &header.username,
-            revision: header.auth_revision,
-        });
+        let user = apply::auth_info_of(request);
         if apply::needs_admin(request) {
             auth.check_admin(user)?;
         }
@@ -147,6 +150,17 @@ impl Server {
             ProposeAs::Client
         })
     }
+}
+
+/// Returns a waiter that passes `original` to `waiter` after the error `AuthOldRevision`. The caller may then repeat the
+/// request, which must not have the added operations.
+fn with_request_to_repeat(original: InternalRaftRequest, waiter: Waiter) -> Waiter {
+    Box::new(move |mut outcome: Outcome| {
+        if outcome.answer == Err(api::Error::AuthOldRevision.into()) {
+            outcome.data = apply::encode_request(&original);
+        }
+        waiter(outcome);
+    })
 }
 
 /// Adds operations to a transaction that make older members check its auth revision and the revisions of its ranges.

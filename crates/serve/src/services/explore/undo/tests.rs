@@ -62,3 +62,47 @@ async fn an_undo_reserves_memory() {
     assert_eq!(free - budget.free(), 2 * UNDO_BYTES, "records and their encoding");
     member.server.stop().await;
 }
+
+#[tokio::test]
+async fn reserved_keys_are_restored_only_by_a_range_that_names_them() {
+    const RECORD: &str = "__quorate/moves/a/";
+    let member = Member::start().await;
+    let caller = Caller::default();
+    member.put("a", 1).await;
+    member.put(RECORD, 1).await;
+    let call = member.call(&caller, Method::ExploreUndo).await;
+
+    // The record has changed after `unchanged_since`, which is no conflict.
+    let all = UndoRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        revision: 1,
+        unchanged_since: 2,
+        ..UndoRequest::default()
+    };
+    for dry_run in [true, false] {
+        let undone = undo(call, UndoRequest { dry_run, ..all.clone() }).await;
+        assert_eq!(undone.expect("the undo succeeds").response.deletes, 1);
+    }
+
+    let deletion = api::quoratepb::RestoredKey {
+        old: Some(KeyValue { key: RECORD.into(), ..KeyValue::default() }),
+        present_revision: 3,
+    };
+    let supplied = RestoreRequest {
+        key: all.key,
+        range_end: all.range_end,
+        keys: vec![deletion],
+        ..RestoreRequest::default()
+    };
+    assert_eq!(restore(call, supplied).await.expect("the range is valid").response.deletes, 0);
+
+    let named = UndoRequest {
+        key: reserved::KEYS_START.into(),
+        range_end: reserved::KEYS_END.into(),
+        revision: 1,
+        ..UndoRequest::default()
+    };
+    assert_eq!(undo(call, named).await.expect("the undo succeeds").response.deletes, 1);
+    member.server.stop().await;
+}
