@@ -13,6 +13,7 @@ mod commands;
 mod key_text;
 mod lines;
 mod old_state;
+mod one_tenant;
 pub mod output;
 mod progress;
 mod screen;

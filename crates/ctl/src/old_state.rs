@@ -5,7 +5,7 @@ mod snapshot;
 use crate::backups::{
     PRIVATE_KEY_FILE, Selection, TIMELINE, describe_state, reject_flags, terminal_progress,
 };
-use crate::{Call, Exit, Flag};
+use crate::{Call, Exit, Flag, one_tenant};
 use api::mvccpb::KeyValue;
 use backup::{Goal, Replayed, RunningCluster};
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use snapshot::Snapshot;
 use std::io;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
+use usage::reserved::{TENANTS, TENANTS_END};
 
 pub(crate) const FROM: Flag =
     Flag::text("from", "snapshot file, or continuous backup: a folder or s3://bucket/prefix");
@@ -76,6 +77,8 @@ impl Source {
     }
 
     /// A continuous backup must be of `cluster`. For a snapshot, see [`OldState::members`].
+    ///
+    /// Fails if the range is that of a prefix that includes a neighbour among the tenants of that time.
     pub(crate) async fn open(
         self,
         key: Bytes,
@@ -87,6 +90,9 @@ impl Source {
                 selection.cluster = cluster;
                 let (replayed, directory) =
                     selection.replay_temporarily(terminal_progress()).await?;
+                let tenants = replayed.page(TENANTS.into(), TENANTS_END.into(), 0);
+                let tenants = tenants.map_err(|error| Exit::from_error(&error))?;
+                one_tenant::check_among(&tenants, one_tenant::prefix_of_range(&key, &end))?;
                 Ok(OldState {
                     revision: replayed.position.revision,
                     description: format!("the backup has {}", describe_state(&replayed)),
@@ -114,6 +120,8 @@ impl Source {
                         path.display()
                     )));
                 }
+                let prefix = one_tenant::prefix_of_range(&key, &end);
+                one_tenant::check_among(&snapshot.tenants, prefix)?;
                 Ok(OldState {
                     revision,
                     description: format!("the snapshot has revision {revision}"),

@@ -4,6 +4,7 @@
 //! Invariant: a member that responds at a given endpoint is examined there. Its advertised URLs can lead to another store
 //! with the same ids, as behind a tunnel.
 
+use crate::freezes::{self, FrozenPrefix};
 use crate::metrics::Page;
 use crate::texts::reason;
 use api::etcdserverpb::{self as pb, StatusResponse};
@@ -83,6 +84,8 @@ pub struct Observation {
     pub(crate) activity: ActivityResponse,
     /// The member's own list, if it is current and has not changed during the examination.
     pub(crate) members: Vec<pb::Member>,
+    /// Empty unless the member serves, and the user is root.
+    pub(crate) freezes: Vec<FrozenPrefix>,
     pub(crate) is_quorate: bool,
     /// Whether a linearizable read has succeeded.
     pub(crate) is_serving: bool,
@@ -111,6 +114,7 @@ impl Observation {
             status: facts.status.clone().unwrap_or_default(),
             activity: facts.activity.take().unwrap_or_default(),
             members: Vec::new(),
+            freezes: Vec::new(),
             is_quorate: true,
             is_serving: facts.is_serving,
             clock: Some(clock(&facts, sent)),
@@ -260,13 +264,22 @@ impl Access {
             Ok(Ok(_) | Err(Error::Refused(EtcdError::PermissionDenied | EtcdError::UserEmpty)))
         );
         let is_current = is_serving && list().await == earlier_list;
+
+        // Only root receives the complete facts, so no member denies this read.
+        let mut found = found.ok().flatten().unwrap_or_default();
+        if is_serving
+            && found.complete_facts().is_some()
+            && let Ok(Ok(freezes)) = timeout_at(deadline, freezes::read(&client)).await
+        {
+            found.freezes = freezes;
+        }
         Ok(Observation {
             members: earlier_list.filter(|_| is_current).unwrap_or_default(),
             url: url.to_owned(),
             status,
             activity: activity.ok().and_then(Result::ok).unwrap_or_default(),
             is_serving,
-            ..found.ok().flatten().unwrap_or_default()
+            ..found
         })
     }
 

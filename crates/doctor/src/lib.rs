@@ -6,6 +6,7 @@
 mod checks;
 mod examine;
 pub mod folder;
+mod freezes;
 mod metrics;
 mod overview;
 mod texts;

@@ -9,6 +9,7 @@ mod load;
 use super::ignore_arguments;
 use crate::command::Call;
 use crate::exit::{Exit, error_text};
+use crate::one_tenant;
 use crate::stop::Stop;
 use client::Client;
 use go::io_error_text;
@@ -86,6 +87,7 @@ async fn check_rate(call: &mut Call, rate: u32, count: u64, writers: usize) -> R
     let prefix = call.text("prefix").to_owned();
     let clients = clients(call, writers)?;
     let client = clients[0].clone();
+    one_tenant::check(call.program, &client, prefix.as_bytes()).await?;
     check_prefix_is_empty(&client, &prefix, "'").await?;
     let load = Load {
         prefix: prefix.clone(),
@@ -175,6 +177,7 @@ async fn check_memory(call: &mut Call, count: u64, writers: usize) -> Result<(),
     let prefix = call.text("prefix").to_owned();
     let clients = clients(call, writers)?;
     let client = clients[0].clone();
+    one_tenant::check(call.program, &client, prefix.as_bytes()).await?;
     check_prefix_is_empty(&client, &prefix, "").await?;
     let before = memory_usage(call, "before").await?;
     call.io.print(format!(

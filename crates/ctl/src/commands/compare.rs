@@ -6,6 +6,7 @@ use super::times::{requested_time, revision_at};
 use super::utf8_name;
 use crate::command::Call;
 use crate::exit::Exit;
+use crate::one_tenant;
 use crate::values::{Decoder, change, decoder_of_flags, is_object, is_terminal};
 use api::mvccpb::KeyValue;
 use api::quoratepb::HistoryRequest;
@@ -33,11 +34,14 @@ pub(crate) async fn diff(call: &mut Call) -> Result<(), Exit> {
         call.text("prefix").to_owned(),
         call.optional_text("with")?.unwrap_or_default().to_owned(),
     );
-    let client = call.connect().await?;
+    let client = one_tenant::connect(call, prefix.as_bytes()).await?;
     let first = revision_at(call, &client, time).await?.unwrap_or(first);
     let is_one_cluster = with.is_empty();
     let other =
         if is_one_cluster { client.clone() } else { connect_to_other_cluster(call, with).await? };
+    if !is_one_cluster {
+        one_tenant::check(call.program, &other, prefix.as_bytes()).await?;
+    }
     let mut sides = [(&client, first), (&other, second)]
         .map(|(client, revision)| (Pages::new(client, prefix.as_bytes(), revision), Vec::new()));
     let mut is_equal = true;
@@ -198,7 +202,7 @@ pub(crate) async fn tree(call: &mut Call) -> Result<(), Exit> {
         _ => return Err(Exit::bad_args("tree accepts at most one prefix")),
     };
     let depth = usize::try_from(call.number("depth")).unwrap_or_default();
-    let client = call.connect().await?;
+    let client = one_tenant::connect(call, prefix.as_bytes()).await?;
     let mut root = Branch::default();
     let mut pages = Pages::new(&client, prefix.as_bytes(), 0);
     while let Some(mut page) = pages.next().await? {

@@ -12,6 +12,7 @@ use crate::command::Call;
 use crate::exit::Exit;
 use crate::key_text::message_text;
 use crate::old_state::Source;
+use crate::one_tenant;
 use crate::output::{EntryList, Format, UndoneChanges};
 use api::quoratepb::undo_request::BusyKeys;
 use api::quoratepb::{
@@ -39,7 +40,8 @@ pub(crate) async fn ls(call: &mut Call) -> Result<(), Exit> {
         deleted: call.switch("deleted"),
         ..ListRequest::default()
     };
-    let (client, time_limit) = (call.connect().await?, call.duration("command-timeout"));
+    let client = one_tenant::connect(call, &request.prefix).await?;
+    let time_limit = call.duration("command-timeout");
     let alternative = "use `tree` instead";
     let found = at_any_member(&client, time_limit, alternative, async |client| {
         list(client, &request).await
@@ -62,7 +64,8 @@ pub(crate) async fn search(call: &mut Call) -> Result<(), Exit> {
         match_case: call.switch("match-case"),
         ..SearchRequest::default()
     };
-    let (client, time_limit) = (call.connect().await?, call.duration("command-timeout"));
+    let client = one_tenant::connect(call, &request.prefix).await?;
+    let time_limit = call.duration("command-timeout");
     let alternative = "`get --prefix --keys-only` prints all keys";
     let found = at_any_member(&client, time_limit, alternative, async |client| {
         find(client, &request).await
@@ -126,9 +129,6 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     // Without a timeout, the client would wait forever for a connection.
     if !responds(&client, time_limit).await {
         return Err(Exit::bad_connection("context deadline exceeded"));
-    }
-    if !request.range_end.is_empty() {
-        super::tenant::check_one_tenant(&client, &call.args[0]).await?;
     }
     let response = if let Some(source) = source {
         // Every user who may undo this key may read it.

@@ -7,6 +7,7 @@ use crate::command::Call;
 use crate::exit::Exit;
 use crate::io::Io;
 use crate::old_state::Source;
+use crate::one_tenant;
 use crate::stop::Stop;
 use crate::subprocess;
 use crate::values::editing::Draft;
@@ -111,6 +112,7 @@ async fn export_pages(
         let config = call.prepare_config()?;
         handle_signals()?;
         let client = call.connect_prepared(config).await?;
+        one_tenant::check(call.program, &client, prefix.as_bytes()).await?;
         let mut pages = Pages::new(&client, prefix.as_bytes(), revision);
         while let Some(mut page) = pages.next().await? {
             remove_bound_keys(&prefix, &mut page);
@@ -119,12 +121,16 @@ async fn export_pages(
         return Ok(());
     };
     handle_signals()?;
-    let range = Get::new(prefix).prefix().into_request();
+    let range = Get::new(&prefix).prefix().into_request();
     let mut old = source.open(range.key, range.range_end, None).await?;
-    while let page @ [_, ..] = &old.next_page()?[..] {
-        print(&mut call.io, lines(page))?;
+    loop {
+        let mut page = old.next_page()?;
+        if page.is_empty() {
+            return Ok(());
+        }
+        remove_bound_keys(&prefix, &mut page);
+        print(&mut call.io, lines(&page))?;
     }
-    Ok(())
 }
 
 pub(crate) async fn edit(call: &mut Call) -> Result<(), Exit> {

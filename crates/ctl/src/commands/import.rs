@@ -12,6 +12,7 @@ use super::put_batch::{KEYS_MAX, PutBatch};
 use super::restored_objects::RestoredObjects;
 use crate::command::Call;
 use crate::exit::Exit;
+use crate::one_tenant;
 use crate::progress::Progress;
 use api::etcdserverpb::LeaseGrantRequest;
 use client::internal::steps::entry_key;
@@ -19,6 +20,7 @@ use client::{Client, Error, EtcdError, Put};
 use std::collections::HashMap;
 use std::io::BufRead;
 use tokio::sync::mpsc;
+use usage::{reserved, rule};
 use values::import::{Entry, Pair, Parser, Values};
 
 pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
@@ -33,7 +35,8 @@ pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
         Some(name) => Parser::for_format(name)
             .ok_or_else(|| Exit::bad_flag_value("--format must be export, etcdctl or consul"))?,
     };
-    let client = call.connect().await?;
+    let destination = options.as_ref().map_or("", |options| &options.destination[..]);
+    let client = one_tenant::connect(call, destination.as_bytes()).await?;
     // Remove a byte-order mark, and convert UTF-16 to UTF-8.
     call.io.decode_input()?;
     let mut import = Import {
@@ -49,6 +52,7 @@ pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
         existing_leases: HashMap::new(),
         locks: KeyNote::default(),
         missing_leases: KeyNote::default(),
+        protected: KeyNote::default(),
         restored: RestoredObjects::default(),
     };
     let input = std::mem::replace(&mut call.io.input, Box::new(std::io::empty()));
@@ -59,13 +63,19 @@ pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
             .await
             .map(|()| format!("{} keys set{}", import.count, import.left_out())),
     };
-    let Import { progress, batch, locks, missing_leases, has_consul_keys, restored, .. } = import;
+    let Import {
+        progress, batch, locks, missing_leases, protected, has_consul_keys, restored, ..
+    } = import;
     // Remove the progress from the terminal before the result is printed.
     drop(progress);
     if has_consul_keys {
         call.io.print_error("Note: the input is from `consul kv export`, so its values are base64, and its flags are left out");
     }
     restored.print(&mut call.io);
+    protected.print(
+        &mut call.io,
+        "left out, because they belong to the cluster (--prefix __quorate/ imports such keys)",
+    );
     locks.print(&mut call.io, "left out, because they are locks (see --include-locks)");
     missing_leases
         .print(&mut call.io, "left out, because their leases do not exist here (see --lease-ttl)");
@@ -94,6 +104,8 @@ struct Import {
     locks: KeyNote,
     /// The keys that were left out, because their lease does not exist.
     missing_leases: KeyNote,
+    /// The reserved keys that were left out.
+    protected: KeyNote,
     restored: RestoredObjects,
 }
 
@@ -117,6 +129,17 @@ impl Import {
                 }
             }
         }
+    }
+
+    /// Returns false for a reserved key that the prefix does not name, and notes it. `key` is the name at the destination.
+    /// The limits of an export are an exception, unless the import renames them.
+    fn accepts(&mut self, key: &[u8], prefix: &str, destination: &str) -> bool {
+        let is_exported_limit = prefix == destination && rule::is_key(key);
+        if is_exported_limit || !reserved::is_protected_from(key, destination.as_bytes()) {
+            return true;
+        }
+        self.protected.add(key);
+        false
     }
 
     /// Returns true if a lease exists, or was created because of `--lease-ttl`.
@@ -152,6 +175,9 @@ impl Import {
     async fn add(&mut self, line: usize, entry: Entry) -> Result<(), Exit> {
         let Entry { key, value, lease, is_of_consul } = entry;
         self.has_consul_keys |= is_of_consul;
+        if !self.accepts(&key, "", "") {
+            return Ok(());
+        }
         let lease = match self.choose_lease(&key, lease).await {
             Ok(Some(lease)) => lease,
             Ok(None) => return Ok(()),

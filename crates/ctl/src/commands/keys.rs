@@ -3,11 +3,12 @@
 use super::times::{requested_time, revision_at};
 use crate::command::{Call, Word};
 use crate::exit::Exit;
+use crate::one_tenant;
 use crate::output::Format;
 use crate::values::{decoder_of_flags, document};
 use api::etcdserverpb as pb;
 use client::pb::range_request::{SortOrder, SortTarget};
-use client::{Delete, Get, Kv as _, Put};
+use client::{Client, Delete, Get, Kv as _, Put};
 use go::{parse_int, quote};
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ const PRINTED_KEYS: usize = 256;
 pub(crate) async fn get(call: &mut Call) -> Result<(), Exit> {
     let mut request = range_request(call)?;
     let time = requested_time(call, call.is_set("rev"))?;
-    let client = call.connect().await?;
+    let client = connect_for_range(call).await?;
     request.revision = revision_at(call, &client, time).await?.unwrap_or(request.revision);
     let response = if call.switch("stream") {
         let mut stream = client.range_stream(request).await?;
@@ -59,6 +60,12 @@ pub(crate) async fn get(call: &mut Call) -> Result<(), Exit> {
     response.kvs.chunks(PRINTED_KEYS).try_for_each(|kvs| {
         call.show(&pb::RangeResponse { kvs: kvs.to_vec(), ..pb::RangeResponse::default() })
     })
+}
+
+/// Connects, and checks the first argument if it is a prefix.
+async fn connect_for_range(call: &mut Call) -> Result<Client, Exit> {
+    let prefix = if call.switch("prefix") { call.args[0].clone() } else { Word::new() };
+    one_tenant::connect(call, &prefix).await
 }
 
 /// Returns the request of `get` in a transaction.
@@ -234,7 +241,8 @@ pub(crate) async fn del(call: &mut Call) -> Result<(), Exit> {
         call.io.print_error(&warning);
         tokio::time::sleep(Duration::from_secs(2)).await;
     }
-    let response = call.connect().await?.delete_range(request).await?;
+    let client = connect_for_range(call).await?;
+    let response = client.delete_range(request).await?;
     call.show(&response)
 }
 

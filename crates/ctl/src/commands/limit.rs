@@ -1,15 +1,16 @@
-//! `limit`: sets, lists and removes the rules for prefixes and clients. The members enforce them.
+//! `limit`: sets, lists and removes the rules for prefixes, tenants and clients. The members enforce them.
 
 use super::no_arguments;
 use crate::command::{Call, is_etcd_program};
 use crate::exit::Exit;
 use crate::key_text::message_text;
+use crate::one_tenant;
 use crate::output::{Json, Printable, Rows, TextOutput, align};
 use api::mvccpb::KeyValue;
 use api::quoratepb::{HoldRequest, HoldResponse, LimitUse, RuleUse, RulesRequest, RulesResponse};
 use client::{Client, Code, Error, EtcdError};
-use usage::Forecast;
 use usage::rule::{KEYS_START, Limit, REPORT_ONLY, Rule, Target};
+use usage::{Forecast, tenant};
 
 const HEAD: [&str; 4] = ["target", "name", "limits", "use"];
 
@@ -67,6 +68,9 @@ pub(crate) async fn set(call: &mut Call) -> Result<(), Exit> {
     let (key, limits) = (target.key(), words.join(" "));
     Rule::parse(key.as_bytes(), limits.as_bytes()).map_err(Exit::bad_flag_value)?;
     let client = call.connect().await?;
+    if let Target::Prefix(prefix) = &target {
+        one_tenant::check(call.program, &client, prefix.as_bytes()).await?;
+    }
     let previous = match client.put(&key[..], &limits[..]).prev_kv().await {
         Ok(response) => response.prev_kv.map(|kv| stored(&kv).value),
         Err(error @ Error::Refused(EtcdError::NoSpace)) => {
@@ -133,6 +137,10 @@ async fn reason_for_no_effect(client: &Client, target: &Target) -> Option<&'stat
             "the * is no wildcard, so the rule only applies to keys that contain it: omit it, or set a rule for each prefix",
         );
     }
+    if let Target::Tenant(name) = target {
+        let exists = client.get(tenant::key(name)).count_only().await.ok()?.count > 0;
+        return (!exists).then_some("there is no such tenant yet: `tenant list` shows all");
+    }
     let Target::User(name) = target else { return None };
     let exists = client.auth_status().await.ok()?.enabled
         && client.user_list().await.ok()?.users.contains(name);
@@ -154,16 +162,28 @@ pub(crate) async fn list(call: &mut Call) -> Result<(), Exit> {
 }
 
 pub(crate) async fn remove(call: &mut Call) -> Result<(), Exit> {
-    let (key, client) = (target(call)?.key(), call.connect().await?);
+    let target = target(call)?;
+    let key = target.key();
+    let client = call.connect().await?;
     let held = hold(call, &client, &key, "")
         .await?
         .map(|response| response.previous_value)
         .filter(|value| !value.is_empty());
     let deleted =
         client.delete(&key[..]).prev_kv().await?.prev_kvs.first().map(|kv| stored(kv).value);
-    let value = held
-        .or(deleted)
-        .ok_or_else(|| Exit::error("there is no such rule: `limit list` shows all"))?;
+
+    // `limit list` shows the default limits of a tenant, which have no key.
+    let is_tenant = matches!(target, Target::Tenant(_));
+    let missing = match is_tenant {
+        true => {
+            "there is no such rule, and a tenant keeps its default limits: `limit set tenant` raises them"
+        }
+        false => "there is no such rule: `limit list` shows all",
+    };
+    let value = held.or(deleted).ok_or_else(|| Exit::error(missing))?;
+    if is_tenant {
+        call.io.print_error("Note: a tenant without a rule has the default limits");
+    }
     call.show(&RuleList(vec![RuleUse { key, value, ..<_>::default() }]))
 }
 

@@ -7,6 +7,7 @@ use crate::command::Call;
 use crate::exit::Exit;
 use crate::io::Io;
 use crate::key_text::key_text;
+use crate::one_tenant;
 use api::etcdserverpb::{RequestOp, TxnRequest};
 use api::mvccpb::KeyValue;
 use client::{Client, Delete, Kv as _, Put};
@@ -46,6 +47,8 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     let prefix = call.text("prefix");
     let destination_prefix =
         if destination_prefix.is_empty() && !strips_prefix { prefix } else { destination_prefix };
+    one_tenant::check(call.program, &from, prefix.as_bytes()).await?;
+    one_tenant::check(call.program, &to, destination_prefix.as_bytes()).await?;
     let mut mirror = Mirror {
         to,
         prefix: prefix.as_bytes().to_vec(),
@@ -64,10 +67,11 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
 }
 
 impl Mirror {
-    /// Returns the name of a key at the destination.
-    fn destination_key(&self, key: &[u8]) -> Vec<u8> {
+    /// Returns the name of a key at the destination, or `None` if that is a reserved key that the prefix does not name.
+    fn destination_key(&self, key: &[u8]) -> Option<Vec<u8>> {
         let rest = key.strip_prefix(&self.prefix[..]).unwrap_or(key);
-        [&self.destination_prefix[..], rest].concat()
+        let key = [&self.destination_prefix[..], rest].concat();
+        (!reserved::is_protected_from(&key, &self.destination_prefix)).then_some(key)
     }
 
     /// Prints a note at the first key with a lease. Compat: as in etcdctl, copies have no lease, because no client would
@@ -87,8 +91,8 @@ impl Mirror {
         while let Some(page) = pages.next().await? {
             let mut batch = PutBatch::new(self.ops_max.min(KEYS_MAX));
             for kv in page.iter().filter(|kv| !reserved::is_bound_to_store(&kv.key)) {
+                let Some(key) = self.destination_key(&kv.key) else { continue };
                 self.note_lease(io, kv);
-                let key = self.destination_key(&kv.key);
                 if !batch.can_add(&key, &kv.value) {
                     self.copy_batch(&mut batch).await?;
                 }
@@ -126,12 +130,12 @@ impl Mirror {
             let mut operations: Vec<RequestOp> = Vec::new();
             let mut previous_revision = 0;
             for Change { kv, is_deletion } in changes.waiting.drain(..) {
+                let Some(key) = self.destination_key(&kv.key) else { continue };
                 if kv.mod_revision != previous_revision || operations.len() == self.ops_max {
                     self.send_txn(std::mem::take(&mut operations)).await?;
                 }
                 previous_revision = kv.mod_revision;
                 self.note_lease(&mut call.io, &kv);
-                let key = self.destination_key(&kv.key);
                 operations.push(match is_deletion {
                     true => Delete::new(key).into(),
                     false => Put::new(key, kv.value).into(),

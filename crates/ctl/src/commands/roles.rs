@@ -3,6 +3,7 @@
 use super::{credential_flags, no_arguments, one_argument, utf8_name};
 use crate::command::{Call, Word};
 use crate::exit::Exit;
+use crate::one_tenant;
 use crate::output::{Confirmation, RoleList, RolePermissions};
 use api::authpb::{Permission, permission};
 use client::{Client, prefix_end};
@@ -81,7 +82,8 @@ pub(crate) async fn grant(call: &mut Call) -> Result<(), Exit> {
     let kind = kind.ok_or_else(|| Exit::bad_args(format!("invalid permission type: {given}")))?;
     let (key, end) = range(call, keys)?;
     let steps = replacement_steps(call, &role, &given, keys);
-    let client = call.connect().await?;
+    let prefix = if call.switch("prefix") { keys[0].clone() } else { Word::new() };
+    let client = one_tenant::connect(call, &prefix).await?;
     let response = client.role_grant_permission(&role, kind, key.clone(), end.clone()).await?;
     if kind != permission::Type::Readwrite {
         let granted = Permission { perm_type: kind.into(), key: key.into(), range_end: end.into() };

@@ -10,6 +10,7 @@ use crate::command::Call;
 use crate::exit::Exit;
 use crate::io::Io;
 use crate::lines::{OPEN_QUOTE, words};
+use crate::one_tenant;
 use crate::parse::{Parsed, parse};
 use crate::table::requests::TXN_COMMANDS;
 use crate::typography::typography_hint;
@@ -46,8 +47,22 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
         );
         return Err(Exit::invalid_input(text));
     }
+    for operation in request.success.iter().chain(&request.failure) {
+        one_tenant::check(call.program, &client, prefix_of(operation)).await?;
+    }
     let response = client.txn_request(request).await?;
     call.show(&response)
+}
+
+/// Returns the prefix that an operation reads or deletes, or the empty one.
+fn prefix_of(operation: &pb::RequestOp) -> &[u8] {
+    match &operation.request {
+        Some(
+            Request::RequestRange(pb::RangeRequest { key, range_end, .. })
+            | Request::RequestDeleteRange(pb::DeleteRangeRequest { key, range_end, .. }),
+        ) => one_tenant::prefix_of_range(key, range_end),
+        _ => &[],
+    }
 }
 
 fn prompt_if_interactive(call: &mut Call, text: &str) -> Result<(), Exit> {

@@ -15,7 +15,7 @@ use client::Client;
 use prost::Message;
 use std::collections::VecDeque;
 use std::time::Duration;
-use usage::Forecast;
+use usage::{Forecast, reserved};
 
 const REQUEST_BYTES: usize = 128 << 10;
 
@@ -177,7 +177,9 @@ impl Undo<'_> {
             };
             let [old, present] =
                 [&mut old, &mut present].map(|page| page.pop_front_if(|kv| kv.key == key));
-            let is_kept = self.only_deleted && present.is_some();
+            // The member would leave out a protected key too, but the forecast must not count it.
+            let is_kept = (self.only_deleted && present.is_some())
+                || reserved::is_protected_from(&key, &self.request.key);
             if is_kept || old.as_ref().map(|kv| &kv.value) == present.as_ref().map(|kv| &kv.value) {
                 continue;
             }

@@ -3,6 +3,7 @@
 use super::top::statistics_error_text;
 use crate::command::Call;
 use crate::exit::Exit;
+use crate::one_tenant;
 use crate::output::StorageList;
 use api::quoratepb::{StorageRequest, StorageResponse};
 use bytes::Bytes;
@@ -20,7 +21,7 @@ pub(crate) async fn usage(call: &mut Call) -> Result<(), Exit> {
     if depth < 0 || limit < 1 {
         return Err(Exit::bad_flag_value("--limit must be at least 1, and --depth at least 0"));
     }
-    let client = call.connect().await?;
+    let client = one_tenant::connect(call, &prefix).await?;
     let response = measure(StorageRequest { prefix, limit, depth }, |request| {
         request_storage(&client, request)
     })

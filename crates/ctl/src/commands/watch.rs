@@ -4,6 +4,7 @@ use crate::command::{Call, Word};
 use crate::exit::{Exit, error_text, status_text};
 use crate::io::Io;
 use crate::lines::words;
+use crate::one_tenant;
 use crate::output::WatchEvents;
 use crate::parse::parse_arguments;
 use crate::subprocess;
@@ -106,6 +107,7 @@ async fn start_watch(
         watch = watch.until(&end[..]);
     }
     if flags.switch("prefix") {
+        one_tenant::check(flags.program, client, key).await?;
         watch = watch.prefix();
     }
     if flags.switch("prev-kv") {

@@ -11,6 +11,7 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use usage::tenant;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -20,6 +21,8 @@ const INCOMPLETE: &str = "a record is missing or damaged";
 pub(super) struct Snapshot {
     reader: bolt::Reader<File>,
     pub has_hash: bool,
+    /// The keys that describe the tenants.
+    pub tenants: Vec<KeyValue>,
     /// The name of each key's record.
     records: BTreeMap<Bytes, Box<[u8]>>,
 }
@@ -45,13 +48,23 @@ impl Snapshot {
             .map_or(1, |(revision, _)| revision.main);
         let mut last = first;
         let mut records = BTreeMap::new();
+        let mut tenants = BTreeMap::new();
         let mut cursor = reader.bucket(b"key")?.ok_or("it is no database of etcd")?.cursor()?;
         while let Some((name, record)) = cursor.next_item()? {
             let (revision, is_deletion) = RevisionKey::parse(name).ok_or(INCOMPLETE)?;
             last = last.max(revision.main);
             progress.show(|| format!("reading revision {}", revision.main));
-            let key = KeyValue::decode(record)?.key;
-            if !is_selected(&key) || wanted.is_some_and(|wanted| revision.main > wanted) {
+            let kv = KeyValue::decode(record)?;
+            if wanted.is_some_and(|wanted| revision.main > wanted) {
+                continue;
+            }
+
+            // The record of a deletion has no value, so it describes no tenant.
+            if tenant::name_in_key(&kv.key).is_some() {
+                tenants.insert(kv.key.clone(), kv.clone());
+            }
+            let key = kv.key;
+            if !is_selected(&key) {
                 continue;
             }
             match is_deletion {
@@ -62,7 +75,8 @@ impl Snapshot {
         drop(cursor);
         match wanted.unwrap_or(last) {
             revision if (first..=last).contains(&revision) => {
-                Ok((Self { reader, has_hash, records }, revision))
+                let tenants = tenants.into_values().collect();
+                Ok((Self { reader, has_hash, tenants, records }, revision))
             }
             _ => Err(format!("it has only the revisions {first} to {last}").into()),
         }

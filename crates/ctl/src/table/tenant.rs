@@ -25,12 +25,15 @@ pub(super) static TENANT: Command = Command::group(
                 Flag::text("bytes", "size of its keys and values; 1GB for a new tenant"),
                 Flag::text("keys", "number of its keys; 1000000 for a new tenant"),
                 Flag::text("write-rate", "written bytes per second at each member; 10MB for a new tenant"),
+                Flag::text("connections", "its connections at each member, instead of the members' default"),
+                Flag::text("watches", "its open watchers at each member, instead of the members' default"),
+                Flag::text("leases", "number of its leases, instead of the members' default"),
                 Flag::switch("existing-keys", "gives the tenant the keys that the prefix already has"),
                 CLUSTER_KEY_FILE,
                 DAYS,
                 OUT,
             ]),
-        &Command::leaf(|call| block_on(tenant::list(call)), "list", "", "Lists the tenants with their state and their use of the limits")
+        &Command::leaf(|call| block_on(tenant::list(call)), "list", "", "Lists the tenants with their state, their use of the limits, and all freezes")
             .examples(&["tenant list -w table # with headings"]),
         &Command::leaf(|call| block_on(tenant::freeze(call)), "freeze", "<name>", "Rejects all writes to a tenant's keys, except for an undo of root")
             .examples(&["tenant freeze shop --reason 'restore until 15:00' # reads continue"])

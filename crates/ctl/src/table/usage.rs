@@ -80,15 +80,17 @@ pub(super) static LIMIT: Command = Command::group(
     "limit",
     "Limits the space of a prefix or the load of a client",
     &[
-        &Command::leaf(|call| block_on(limit::set(call)), "set", "<prefix|user|certificate|address> <name>", "Sets or replaces the limits of a target")
+        &Command::leaf(|call| block_on(limit::set(call)), "set", "<prefix|tenant|user|certificate|address> <name>", "Sets or replaces the limits of a target")
         .details(
             "The rule holds at once on all members of Quorate. The limits of a client, and all rates,\n\
-             count for each member separately. `top` shows who is delayed or rejected.",
+             count for each member separately. `top` shows who is delayed or rejected.\n\
+             A tenant counts as one client, and keeps the default of each limit that its rule omits.",
         )
         .examples(&[
             "limit set prefix /teams/a/ --bytes 1GB # at most 1 GB of keys and values",
             "limit set address 10.0.0.7 --request-rate 0 # stop this client",
             "limit set address 10.0.1.0/24 --connections 500 # for all clients of this subnet together",
+            "limit set tenant shop --leases 500000 # for all users of this tenant together",
             "limit set user ann --watches 1000 --report-only # try a limit",
         ])
         .flags(&[
@@ -102,7 +104,7 @@ pub(super) static LIMIT: Command = Command::group(
             Flag::switch("report-only", "counts the requests above a limit, but serves them"),
         ]),
         &Command::leaf(|call| block_on(limit::list(call)), "list", "", "Lists the limits with their use at one member").examples(&["limit list -w json # for programs"]),
-        &Command::leaf(|call| block_on(limit::remove(call)), "remove", "<prefix|user|certificate|address> <name>", "Removes the limits of a target").examples(&["limit remove address 10.0.0.7 # serve this client again"]),
+        &Command::leaf(|call| block_on(limit::remove(call)), "remove", "<prefix|tenant|user|certificate|address> <name>", "Removes the limits of a target").examples(&["limit remove address 10.0.0.7 # serve this client again"]),
     ],
 )
 .only_in_quorate();

@@ -18,7 +18,7 @@ use crate::{Cluster, Finding, Member, Observation, Report, Thresholds, Verdict};
 use api::quoratepb::FactsResponse;
 
 /// The worst first, and causes before their effects.
-const CHECKS: [fn(&mut Checks<'_>); 41] = [
+const CHECKS: [fn(&mut Checks<'_>); 42] = [
     settings::folder,
     settings::shared_backup,
     other_clusters::strays,
@@ -42,6 +42,7 @@ const CHECKS: [fn(&mut Checks<'_>); 41] = [
     members::connections,
     members::client_ports,
     rejections::limits,
+    rejections::freezes,
     settings::authentication,
     settings::earlier_backup,
     settings::lost_writes,

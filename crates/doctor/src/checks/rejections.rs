@@ -1,4 +1,4 @@
-//! Members and limits that reject requests.
+//! Members, limits and freezes that reject requests.
 
 use super::space::{COMPACTION_PRICE, compact_command};
 use super::{Checks, join};
@@ -6,6 +6,7 @@ use crate::shell_word;
 use api::quoratepb::rejection::Cause;
 use api::quoratepb::{LimitUse, RuleUse};
 use std::collections::BTreeMap;
+use usage::reserved::Freeze;
 
 pub(super) fn members(checks: &mut Checks<'_>) {
     for (member, _, facts) in checks.cluster.facts() {
@@ -79,11 +80,17 @@ pub(super) fn limits(checks: &mut Checks<'_>) {
             "rejects requests"
         };
         let (kind, name) = target.split_once(' ').unwrap_or_default();
+        // Without its rule, a tenant still has the default limits. Only a rule can have the limit 0.
+        let (remedy, command) = if kind == "tenant" && limits().all(|limit| limit.max > 0) {
+            ("raise the limit", raise_command(name, &copies))
+        } else {
+            ("raise or remove the limit", format!("limit remove -- {kind} {}", shell_word(name)))
+        };
         checks
             .add("limit", stops_us, format!("The limit for the {target} {effect}."))
             .evidence(format!("{}; recently rejected: {count}", copies[0].value))
-            .remedy("If that is not intended, raise or remove the limit. Nothing then protects the others from this load:")
-            .command(format!("limit remove -- {kind} {}", shell_word(name)));
+            .remedy(format!("If that is not intended, {remedy}. Nothing then protects the others from this load:"))
+            .command(command);
     }
     let mut overloaded = Vec::from_iter(
         rejected
@@ -103,5 +110,50 @@ pub(super) fn limits(checks: &mut Checks<'_>) {
                 "Slow these clients down, or raise {}.",
                 cluster.setting("memory-budget")
             ));
+    }
+}
+
+/// Returns the command that doubles the limits that a tenant has reached, and keeps its others. `copies` has its rule at
+/// each member.
+fn raise_command(tenant: &str, copies: &[&RuleUse]) -> String {
+    let all = || copies.iter().flat_map(|rule| &rule.limits);
+    let flags = copies[0].limits.iter().map(|LimitUse { name, max, .. }| {
+        let is_reached =
+            all().any(|copy| copy.name == *name && (copy.rejected > 0 || copy.used >= copy.max));
+        format!(" --{name} {}", if is_reached { max.saturating_mul(2) } else { *max })
+    });
+    format!("limit set{} -- tenant {}", String::from_iter(flags), shell_word(tenant))
+}
+
+pub(super) fn freezes(checks: &mut Checks<'_>) {
+    let cluster = checks.cluster;
+    let all = cluster.observed().flat_map(|(_, found)| &found.freezes);
+    let by_key = BTreeMap::from_iter(all.map(|frozen| (frozen.cause.key(&frozen.prefix), frozen)));
+    for (key, frozen) in by_key {
+        let (remedy, command) = match (frozen.cause, &frozen.tenant) {
+            (Freeze::Move, _) => (
+                "Lift the freeze only when no client uses these keys here, because later writes do not reach the destination:",
+                go::shell_command("move", &frozen.prefix, " --unfreeze"),
+            ),
+            (Freeze::Tenant, Some(name)) => (
+                "When the tenant may write again, lift the freeze:",
+                go::shell_command("tenant unfreeze", name.as_bytes(), ""),
+            ),
+            (Freeze::Tenant, None) => (
+                "No tenant has exactly this prefix. When its clients may write again, delete the freeze:",
+                go::shell_command("del", &key, ""),
+            ),
+        };
+        // Manual (findings): Advice: a move or `tenant freeze` has frozen a prefix, so the members reject its writes.
+        // Remedy: When the reason has ended, lift the freeze of the [move](moving.md#the-steps) or of the
+        // [tenant](tenants.md#restore-a-tenant).
+        checks
+            .advice(
+                "freeze",
+                format!("The prefix {} is frozen, and rejects writes.", go::quote(&frozen.prefix)),
+            )
+            .evidence(&frozen.reason)
+            .remedy(remedy)
+            .command(command);
     }
 }

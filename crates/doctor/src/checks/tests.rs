@@ -1,7 +1,9 @@
 //! Cases that `tests/process` cannot create in seconds.
 
 use super::*;
-use api::quoratepb::{Activity, FailedConnection, Link};
+use crate::freezes::FrozenPrefix;
+use api::quoratepb::{Activity, FailedConnection, LimitUse, Link, RuleUse};
+use usage::reserved::Freeze;
 
 fn cluster(change: impl Fn(&mut Observation, &mut FactsResponse)) -> Cluster {
     let member = |id| {
@@ -351,4 +353,35 @@ fn measurements_override_the_totals_of_metrics() {
     (2..=3).for_each(|id| facts_of(&mut mixed, id).release.clear());
     let findings = mixed.report(&Thresholds::default()).findings;
     assert_eq!(findings.iter().filter(|finding| finding.remedy.contains(SINCE_START)).count(), 2);
+}
+
+#[test]
+fn each_freeze_is_advice_with_its_reason_and_its_own_remedy() {
+    for (cause, tenant, command) in [
+        (Freeze::Move, Some("a"), "move /a/ --unfreeze"),
+        (Freeze::Tenant, Some("a"), "tenant unfreeze a"),
+        (Freeze::Tenant, None, "del __quorate/frozen/tenant//a/"),
+    ] {
+        let tenant = tenant.map(str::to_owned);
+        let frozen = FrozenPrefix { cause, prefix: "/a/".into(), reason: "a test".into(), tenant };
+        // Each member reports the same freeze.
+        let examined = cluster(|found, _| found.freezes = vec![frozen.clone(); 2]);
+
+        let report = examined.report(&Thresholds::default());
+        let findings = report.findings.iter().map(|found| (&*found.evidence, &*found.command));
+        assert_eq!(Vec::from_iter(findings), [("a test", command)]);
+        assert_eq!(report.verdict, Verdict::Well);
+    }
+}
+
+#[test]
+fn the_default_limit_of_a_tenant_is_raised_because_it_cannot_be_removed() {
+    let command = |leases_max: u64| {
+        let limit = |name: &str, max| LimitUse { name: name.into(), used: 5, max, rejected: 0 };
+        let limits = vec![limit("watches", 9), limit("leases", leases_max)];
+        let rule = RuleUse { target: "tenant a".into(), limits, ..RuleUse::default() };
+        first_command(|_, facts| facts.rules = vec![rule.clone()])
+    };
+    assert_eq!(command(5), "limit set --watches 9 --leases 10 -- tenant a");
+    assert_eq!(command(0), "limit remove -- tenant a");
 }

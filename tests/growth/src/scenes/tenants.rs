@@ -75,8 +75,9 @@ pub async fn many_tenants(lab: &Lab) -> Result<()> {
     lab.linear("list").command("ctl tenant list").await;
     lab.constant("freeze").command("ctl tenant freeze t0").await;
     lab.constant("unfreeze").command("ctl tenant unfreeze t0").await;
-    lab.constant("rotate").command("ctl tenant rotate t0").await;
-    lab.constant("remove").command("ctl tenant remove t0 --yes").await;
+    // No call lists the users of a role, so these commands read the roles of each user.
+    lab.linear("rotate").command("ctl tenant rotate t0").await;
+    lab.linear("remove").command("ctl tenant remove t0 --yes").await;
     Ok(())
 }
 

@@ -26,7 +26,7 @@ pub(super) async fn respond(
     let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await.map_err(too_large)?.to_bytes();
     let response =
         timeout(time_limit + RESPONSE_TIME, console::calls::respond(members, name, &body));
-    Ok(response.await.map_err(|_| Error::Interrupted(EtcdError::Timeout))??.to_string())
+    response.await.map_err(|_| Error::Interrupted(EtcdError::Timeout))?
 }
 
 impl Cluster for Members {

@@ -28,6 +28,11 @@ pub(super) async fn archive(
             (finding.text, finding.command) =
                 ("The limit for a prefix rejects requests.".to_owned(), String::new());
         }
+        if finding.check == "freeze" {
+            "A prefix is frozen.".clone_into(&mut finding.text);
+            finding.evidence.clear();
+            finding.command.clear();
+        }
     }
     let mut files = vec![
         ("findings.txt".to_owned(), super::text(&report, "quoratectl").into_bytes()),

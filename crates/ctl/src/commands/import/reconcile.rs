@@ -17,13 +17,14 @@ use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
 use client::{Compare, Delete, Error, EtcdError, Get, Put};
 use std::io::BufRead;
+use usage::reserved;
 
 /// The usual size of a record in the store, beyond its key and its value.
 const RECORD_BYTES: i64 = 20;
 
 pub(super) struct Options {
     prefix: String,
-    destination: String,
+    pub destination: String,
     skips_equal: bool,
     prunes: bool,
     allows_empty: bool,
@@ -93,13 +94,18 @@ pub(super) async fn run(
     input: Box<dyn BufRead + Send>,
     parser: Parser,
 ) -> Result<String, Exit> {
-    let input = Checked::read(input, parser, options.prefix.as_bytes(), &mut import.progress)?;
+    let mut input = Checked::read(input, parser, options.prefix.as_bytes(), &mut import.progress)?;
     if let Some(line) = input.bound_object.filter(|_| options.destination != options.prefix) {
         let reason = "Kubernetes has encrypted this object for the name of its key, and cannot decrypt it under another \
                       prefix. Keep the prefix, or copy the objects through the API servers";
         return Err(invalid(line, reason));
     }
     import.has_consul_keys = input.has_consul_keys;
+    input.items.retain(|item| {
+        let key = [options.destination.as_bytes(), &item.key].concat();
+        import.accepts(&key, &options.prefix, &options.destination)
+    });
+
     let mut work = Reconciler {
         import,
         io,
@@ -262,6 +268,7 @@ impl Reconciler<'_> {
         while let Some(page) = pages.next().await? {
             let others = page
                 .into_iter()
+                .filter(|kv| !reserved::is_protected_from(&kv.key, destination.as_bytes()))
                 .filter(|kv| kv.lease == 0 && !input.contains(&kv.key[destination.len()..]));
             let (newer, old): (Vec<_>, Vec<_>) = others.partition(|kv| kv.mod_revision > start);
             newer.iter().for_each(|kv| self.busy.add(&kv.key));

@@ -271,3 +271,26 @@ fn keys_whose_lease_does_not_exist_are_left_out_and_counted() {
         assert_eq!(test_server.succeed(&["get", "", "--prefix"], ""), "a\n\n");
     }
 }
+
+#[test]
+fn reserved_keys_change_only_if_the_prefix_names_them_except_for_exported_limits() {
+    const RULE: &str = "__quorate/limits/user/ann";
+    const FREEZE: &str = "__quorate/frozen/move/a";
+    const TENANT: &str = "__quorate/tenants/a";
+    for (flags, expected) in [
+        (&[][..], &[RULE, TENANT][..]),
+        (&["--skip-equal"], &[RULE, TENANT]),
+        (&["--prefix", "_", "--prune"], &[RULE, TENANT]),
+        (&["--prefix", "__quorate/", "--prune"], &[FREEZE, RULE]),
+    ] {
+        let test_server = TestServer::start();
+        test_server.server.put(TENANT, "1");
+        let input = [RULE, FREEZE].map(|key| format!(r#"{{"key":"{key}","value":"watches=1"}}"#));
+
+        let result = test_server.run(&[&["import"][..], flags].concat(), &input.join("\n"));
+        assert_eq!(result.code, 0, "{result:?}");
+        assert_eq!(result.errors.contains(FREEZE), !expected.contains(&FREEZE), "{result:?}");
+        let keys = test_server.succeed(&["get", "", "--prefix", "--keys-only"], "");
+        assert_eq!(Vec::from_iter(keys.split_whitespace()), expected, "{flags:?}");
+    }
+}

@@ -104,6 +104,36 @@ async fn a_mirror_ends_with_an_error_if_the_next_changes_were_compacted() {
     assert_eq!(keys(&to).await, []);
 }
 
+#[tokio::test(start_paused = true)]
+async fn reserved_keys_are_written_only_below_a_prefix_that_names_them() {
+    const RULE: &str = "__quorate/limits/user/ann";
+    for (prefix, destination_prefix, expected) in [
+        ("", "", vec!["k/__quorate/tenants/a"]),
+        ("k/", "", vec![]),
+        ("__quorate/", "__quorate/", vec![RULE]),
+    ] {
+        let (from, to) = (FakeServer::default(), FakeServer::default());
+        let mut mirror = Mirror {
+            prefix: prefix.into(),
+            destination_prefix: destination_prefix.into(),
+            ..mirror(&to, 128)
+        };
+        from.put(RULE, "watches=1");
+        from.put("k/__quorate/tenants/a", "1");
+
+        let client = connect(&from);
+        mirror.copy(&mut Io::none(), &client).await.expect("the servers respond");
+        let (mut call, _) = call("make-mirror other:2379");
+        let following = mirror.follow(&mut call, &client, 2);
+        timeout(millis(1000), following)
+            .await
+            .expect_err("the mirror runs until it is interrupted");
+
+        let copies = Vec::from_iter(keys(&to).await.into_iter().map(|(key, _)| key));
+        assert_eq!(copies, expected, "{prefix}");
+    }
+}
+
 /// Puts and deletes several keys in one transaction. Some of them are outside of the mirrored prefix.
 async fn change_keys(client: &Client, rng: &mut Rng) {
     let mut txn = client.txn();

@@ -3,6 +3,7 @@
 //! Each write is a transaction that also replaces the marker. It succeeds only if the marker is unchanged, and no key of
 //! the prefix is newer than the marker. So a finished move never writes again, and no move overwrites another client.
 
+use super::owners::check_owners;
 use super::{Failure, Keys, Result};
 use crate::commands::freeze::Frozen;
 use crate::io::Io;
@@ -79,6 +80,10 @@ impl<'a> Destination<'a> {
         let mut destination = Self { client, keys, marker: Marker::default(), written_at: 0 };
         // The marker comes first, because another command may advance it beyond the source's revision of this moment.
         destination.refresh().await?;
+        if !destination.marker.is_finished {
+            check_owners(source, client, &destination.keys.prefix).await?;
+        }
+
         let header = destination.keys.probe(source).await.map_err(Failure::at_source)?.header;
         let header = header.unwrap_or_default();
         let mut source_endpoints =

@@ -3,7 +3,7 @@
 use super::copier::Copier;
 use super::destination::Marker;
 use super::leases::{Found, ROUND};
-use super::{Failure, Result, tenants};
+use super::{Failure, Result, owners, tenants};
 use crate::command::Call;
 use crate::commands::freeze::{self, Frozen};
 use crate::exit::Exit;
@@ -64,6 +64,8 @@ pub(super) async fn finish(
         } else {
             drain_stopped(copier).await?
         };
+        // The destination can have got a tenant during the copy.
+        owners::check_owners(source, copier.destination.client, &keys.prefix).await?;
         // The limits come last, so that they cannot reject the copy.
         tenants::copy_limits(copier, can_freeze).await.map(|()| count)
     };

@@ -12,12 +12,14 @@ mod copier;
 mod destination;
 mod finish;
 mod leases;
+mod owners;
 mod tenants;
 
 use super::transfer;
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::key_text::key_text;
+use crate::one_tenant;
 use crate::progress::Progress;
 use api::etcdserverpb::RangeResponse;
 use bytes::Bytes;
@@ -147,6 +149,7 @@ pub(crate) async fn run(call: &mut Call) -> std::result::Result<(), Exit> {
         return Err(Exit::bad_args("--writers-stopped needs --finish"));
     }
     let (source, to) = transfer::connect(call, endpoints).await?;
+    one_tenant::check(call.program, &source, &keys.prefix).await?;
     let can_freeze = call.switch("finish") && finish::can_freeze(call, &source).await?;
     let destination = Destination::open(&mut call.io, &source, &to, keys.clone()).await?;
     if !destination.marker.is_finished {

@@ -10,15 +10,36 @@ use api::mvccpb::KeyValue;
 use client::{Client, Compare, Put};
 use usage::rule::Target;
 
-/// Copies the limits of the prefix and of its parts. A limit that the destination already has stays.
-pub(super) async fn copy_limits(copier: &mut Copier<'_>, is_required: bool) -> Result<()> {
-    let start =
-        [Target::Prefix(String::new()).key().as_bytes(), &copier.destination.keys.prefix].concat();
-    let rules = match copier.source.get(start).prefix().await {
+/// Returns the limits of the prefix, of its parts, and of the clients of its tenants.
+async fn read_limits(copier: &Copier<'_>, is_required: bool) -> Result<Vec<KeyValue>> {
+    let prefix = &copier.destination.keys.prefix;
+    let start = [Target::Prefix(String::new()).key().as_bytes(), &prefix[..]].concat();
+    let mut rules = match copier.source.get(start).prefix().await {
+        Ok(found) => found.kvs,
         Err(error) if is_required => return Err(Failure::at_source(error)),
         // The user may only have the permission for the prefix.
-        found => found.unwrap_or_default().kvs,
+        Err(_) => return Ok(Vec::new()),
     };
+
+    let tenants = match Tenant::valid(copier.source).await {
+        Err(error) if is_required => return Err(Failure::at_source(error)),
+        found => found.unwrap_or_default(),
+    };
+    let others = Tenant::valid(copier.destination.client).await.map_err(Failure::at_destination)?;
+    for tenant in tenants.iter().filter(|tenant| tenant.prefix.as_bytes().starts_with(prefix)) {
+        // The rule would apply to an unrelated tenant with the same name.
+        if others.iter().any(|other| other.name == tenant.name && other.prefix != tenant.prefix) {
+            continue;
+        }
+        let found = copier.source.get(tenant.client_rule_key()).await;
+        rules.extend(found.map_err(Failure::at_source)?.kvs);
+    }
+    Ok(rules)
+}
+
+/// Copies the result of [`read_limits`]. A limit that the destination already has stays.
+pub(super) async fn copy_limits(copier: &mut Copier<'_>, is_required: bool) -> Result<()> {
+    let rules = read_limits(copier, is_required).await?;
     let put_if_missing = |KeyValue { key, value, .. }: &KeyValue| {
         let (compare, success) = (
             vec![Compare::version(key.clone()).equal(0)],
@@ -45,7 +66,7 @@ pub(super) async fn copy_limits(copier: &mut Copier<'_>, is_required: bool) -> R
 
 /// Returns the commands that add the tenants of a prefix at the destination, with a heading.
 pub(super) async fn next_steps(source: &Client, prefix: &[u8]) -> String {
-    let (tenants, _) = Tenant::all(source).await.unwrap_or_default();
+    let tenants = Tenant::valid(source).await.unwrap_or_default();
     let commands = tenants.iter().filter(|tenant| tenant.prefix.as_bytes().starts_with(prefix)).map(|tenant| {
         let [name, prefix] = [&tenant.name, &tenant.prefix].map(|word| go::shell_word(word));
         format!("  quoratectl tenant add {name} --prefix {prefix} --existing-keys --out {name}-moved\n")

@@ -6,6 +6,7 @@ mod credentials;
 mod list;
 mod record;
 mod remove;
+mod users;
 
 pub(crate) use list::list;
 pub(super) use record::Tenant;
@@ -19,9 +20,9 @@ use api::authpb::permission::Type;
 use api::quoratepb::StorageRequest;
 use client::Client;
 use credentials::{Issuer, new_user_name};
-use std::collections::BTreeMap;
 use usage::reserved;
-use usage::rule::{Rule, Target};
+use usage::rule::{Rule, Target, amended};
+use users::Users;
 
 /// The name of a user must fit into the 64 characters of a certificate's common name.
 const NAME_BYTES_MAX: usize = 47;
@@ -51,38 +52,37 @@ async fn has_user(client: &Client, user: &str) -> client::Result<bool> {
     Ok(client.user_list().await?.users.iter().any(|other| other == user))
 }
 
-async fn delete_users(client: &Client, users: &[String]) -> client::Result<()> {
-    for user in client.user_list().await?.users.iter().filter(|user| users.contains(user)) {
-        client.user_delete(user).await?;
+/// Returns the limits in some flags as the words of a rule, after a check for a target of their kind.
+fn limits_in_flags(call: &Call, names: &[&str], target: &Target) -> Result<String, Exit> {
+    let words = limit::words(call, names).join(" ");
+    if !words.is_empty() {
+        Rule::parse(target.key().as_bytes(), words.as_bytes()).map_err(Exit::bad_flag_value)?;
     }
-    Ok(())
+    Ok(words)
 }
 
-/// Fails if a prefix lacks the last slash of one tenant, and so includes another one.
-pub(super) async fn check_one_tenant(client: &Client, prefix: &[u8]) -> Result<(), Exit> {
-    if prefix.is_empty() || prefix.ends_with(b"/") {
-        return Ok(());
-    }
-    // Only root can read the tenants, and change several.
-    let (all, _) = Tenant::all(client).await.unwrap_or_default();
-    let included =
-        Vec::from_iter(all.iter().filter(|tenant| tenant.prefix.as_bytes().starts_with(prefix)));
-    let meant = included.iter().find(|tenant| tenant.prefix.len() == prefix.len() + 1);
-    meant.filter(|_| included.len() > 1).map_or(Ok(()), |meant| {
-        Err(Exit::bad_args(format!(
-            "this prefix includes several tenants: write {}",
-            go::shell_word(&meant.prefix)
-        )))
-    })
+/// Applies `changes` to a stored rule, or to `initial` if there is none. Returns the new rule.
+async fn amend_rule(
+    client: &Client,
+    key: &str,
+    initial: &str,
+    changes: &str,
+) -> client::Result<String> {
+    let stored = client.get(key).await?.kvs.pop();
+    let stored = stored.map(|kv| String::from_utf8_lossy(&kv.value).into_owned());
+    let rule = amended(stored.as_deref().unwrap_or(initial), changes);
+    client.put(key, &rule[..]).await?;
+    Ok(rule)
 }
 
 pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
     let name = name(call)?;
-    let (issuer, given) =
-        (Issuer::of_flags(call, &name)?, limit::words(call, &["bytes", "keys", "write-rate"]));
-    let any_key = Target::Prefix("/".to_owned()).key();
-    Rule::parse(any_key.as_bytes(), merge_limits(DEFAULT_LIMITS, &given).as_bytes())
-        .map_err(Exit::bad_flag_value)?;
+    let issuer = Issuer::of_flags(call, &name)?;
+    let any_prefix = Target::Prefix("/".to_owned());
+    let of_prefix = limits_in_flags(call, &["bytes", "keys", "write-rate"], &any_prefix)?;
+    let target = Target::Tenant(name.clone());
+    let of_clients = limits_in_flags(call, &["connections", "watches", "leases"], &target)?;
+
     let client = call.connect().await?;
     if !client.auth_status().await?.enabled {
         return Err(Exit::error(
@@ -90,14 +90,14 @@ pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
         ));
     }
     let tenant = register(call, &client, &name, &issuer).await?;
-    let stored = client
-        .get(tenant.rule_key())
-        .await?
-        .kvs
-        .pop()
-        .map(|kv| String::from_utf8_lossy(&kv.value).into_owned());
-    let limits = merge_limits(stored.as_deref().unwrap_or(DEFAULT_LIMITS), &given);
-    client.put(tenant.rule_key(), &limits[..]).await?;
+
+    let mut limits =
+        amend_rule(&client, &tenant.prefix_rule_key(), DEFAULT_LIMITS, &of_prefix).await?;
+    if !of_clients.is_empty() {
+        limits.push(' ');
+        limits += &amend_rule(&client, &tenant.client_rule_key(), "", &of_clients).await?;
+    }
+
     let (role, prefix) = (tenant.role(), &tenant.prefix[..]);
     if !has_role(&client, &role).await? {
         client.role_add(&role).await?;
@@ -116,13 +116,6 @@ pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
     };
     let (prefix, user) = (message_text(prefix), tenant.user());
     call.io.print(format!("The tenant {name} has the prefix {prefix}, the user {user}, and the limits {limits}.\n{files}.\n"))
-}
-
-/// Replaces the words of a rule by those with the same names.
-fn merge_limits(rule: &str, given: &[String]) -> String {
-    let words = rule.split_whitespace().chain(given.iter().map(String::as_str));
-    let by_name = BTreeMap::from_iter(words.map(|word| (word.split('=').next(), word)));
-    Vec::from_iter(by_name.into_values()).join(" ")
 }
 
 /// Returns the tenant with this name, and creates its description if it has none.
@@ -151,10 +144,7 @@ async fn register(
             }
             return issuer.check_folder(&known.users).map(|()| known);
         }
-        if let Some(other) = all
-            .iter()
-            .find(|other| other.prefix.starts_with(&prefix) || prefix.starts_with(&other.prefix))
-        {
+        if let Some(other) = all.iter().find(|other| other.overlaps(prefix.as_bytes())) {
             let (theirs, owner) = (message_text(&other.prefix), message_text(&other.name));
             return Err(Exit::error(format!(
                 "the prefix overlaps with {theirs} of the tenant {owner}: choose another --prefix"
@@ -238,8 +228,14 @@ pub(crate) async fn rotate(call: &mut Call) -> Result<(), Exit> {
             "the new user is not complete, so the old ones stay: repeat the rotation",
         ));
     }
-    let old = Vec::from_iter(tenant.users.drain(..tenant.users.len() - 1));
-    delete_users(&client, &old).await?;
+
+    let old = Users::find(&client, &tenant).await?.except(tenant.user());
+    // The list must not include the new user of a concurrent rotation.
+    tenant.check_unchanged(&client).await?;
+    old.end_access(&client).await?;
+    call.io.print(old.describe("Deleted", "Revoked"))?;
+
+    tenant.users = vec![tenant.user().to_owned()];
     tenant.update(&client).await?;
     call.io.print(format!("Only the user {} has access now.\n", tenant.user()))
 }

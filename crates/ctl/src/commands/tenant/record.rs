@@ -4,9 +4,9 @@ use crate::Exit;
 use crate::key_text::key_text;
 use api::mvccpb::KeyValue;
 use client::{Client, Compare, Put};
-use serde_json::{Value, json};
 use usage::reserved::{Freeze, TENANTS};
 use usage::rule::Target;
+use usage::tenant::{self, Description};
 
 pub(in crate::commands) struct Tenant {
     pub name: String,
@@ -19,7 +19,7 @@ pub(in crate::commands) struct Tenant {
 
 impl Tenant {
     /// Returns all tenants, and the revision of the read.
-    pub(in crate::commands) async fn all(client: &Client) -> Result<(Vec<Self>, i64), Exit> {
+    pub(super) async fn all(client: &Client) -> Result<(Vec<Self>, i64), Exit> {
         let found = client.get(TENANTS).prefix().await?;
         let revision = found.revision();
         Ok((
@@ -28,24 +28,22 @@ impl Tenant {
         ))
     }
 
+    /// Returns the tenants that the members enforce. Unlike [`Self::all`], ignores invalid descriptions.
+    pub(in crate::commands) async fn valid(client: &Client) -> client::Result<Vec<Self>> {
+        let found = client.get(TENANTS).prefix().await?;
+        Ok(found.kvs.iter().filter_map(|kv| Self::parse(kv, found.revision()).ok()).collect())
+    }
+
     pub(super) async fn named(client: &Client, name: &str) -> Result<Self, Exit> {
-        let found = client.get(format!("{TENANTS}{name}")).await?;
+        let found = client.get(tenant::key(name)).await?;
         let missing = || Exit::error(format!("there is no tenant {name}: `tenant list` shows all"));
         Self::parse(found.kvs.first().ok_or_else(missing)?, found.revision())
     }
 
     fn parse(kv: &KeyValue, revision: i64) -> Result<Self, Exit> {
         let parse = || {
-            let value: Value = serde_json::from_slice(&kv.value).ok()?;
-            let users =
-                value["users"].as_array()?.iter().map(|user| Some(user.as_str()?.to_owned()));
-            Some(Self {
-                name: str::from_utf8(&kv.key[TENANTS.len()..]).ok()?.to_owned(),
-                // Removing a tenant with an empty prefix would delete all keys.
-                prefix: value["prefix"].as_str().filter(|prefix| prefix.ends_with('/'))?.to_owned(),
-                users: users.collect::<Option<Vec<_>>>().filter(|users| !users.is_empty())?,
-                revision,
-            })
+            let Description { prefix, users } = Description::parse(&kv.value)?;
+            Some(Self { name: tenant::name_in_key(&kv.key)?.to_owned(), prefix, users, revision })
         };
         parse().ok_or_else(|| {
             Exit::error(format!(
@@ -74,33 +72,52 @@ impl Tenant {
             .then(self.put())
             .await?;
         self.revision = response.revision();
-        let conflict = || {
-            Exit::error("another command has changed this tenant at the same time: repeat this one")
-        };
         response.succeeded.then_some(()).ok_or_else(conflict)
     }
 
+    /// Fails if another command has added or removed a user since this one has read the tenant.
+    pub(super) async fn check_unchanged(&self, client: &Client) -> Result<(), Exit> {
+        let present = Self::named(client, &self.name).await?;
+        (present.users == self.users).then_some(()).ok_or_else(conflict)
+    }
+
     fn put(&self) -> api::etcdserverpb::RequestOp {
-        Put::new(self.key(), json!({"prefix": self.prefix, "users": self.users}).to_string()).into()
+        let description = Description { prefix: self.prefix.clone(), users: self.users.clone() };
+        Put::new(self.key(), description.encode()).into()
     }
 
     pub(super) fn key(&self) -> String {
-        format!("{TENANTS}{}", self.name)
+        tenant::key(&self.name)
     }
 
     pub(super) fn role(&self) -> String {
-        format!("tenant-{}", self.name)
+        tenant::role(&self.name)
     }
 
     pub(super) fn user(&self) -> &str {
         self.users.last().expect("a tenant has a user")
     }
 
-    pub(super) fn rule_key(&self) -> String {
+    /// Returns the key with the limits of its prefix.
+    pub(super) fn prefix_rule_key(&self) -> String {
         Target::Prefix(self.prefix.clone()).key()
+    }
+
+    /// Returns the key with the limits of its clients. Without that key, the members apply their defaults.
+    pub(in crate::commands) fn client_rule_key(&self) -> String {
+        Target::Tenant(self.name.clone()).key()
+    }
+
+    /// Returns true if a key can have both the tenant's prefix and this one.
+    pub(in crate::commands) fn overlaps(&self, prefix: &[u8]) -> bool {
+        prefix.starts_with(self.prefix.as_bytes()) || self.prefix.as_bytes().starts_with(prefix)
     }
 
     pub(super) fn freeze_key(&self) -> Vec<u8> {
         Freeze::Tenant.key(self.prefix.as_bytes())
     }
+}
+
+fn conflict() -> Exit {
+    Exit::error("another command has changed this tenant at the same time: repeat this one")
 }

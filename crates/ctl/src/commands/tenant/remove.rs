@@ -1,6 +1,6 @@
 //! `tenant remove`.
 
-use super::{Tenant, delete_users, has_role, name};
+use super::{Tenant, Users, has_role, name};
 use crate::key_text::message_text;
 use crate::progress::Progress;
 use crate::{Call, Exit};
@@ -17,13 +17,13 @@ pub(crate) async fn remove(call: &mut Call) -> Result<(), Exit> {
     check_no_move(&client, &tenant).await?;
     let count = client.get(&tenant.prefix[..]).prefix().count_only().await?.count;
     call.io.print_error(&message_text(&format!(
-        "This deletes the {count} keys below {}, their limits, the role {}, and the user {}.",
+        "This deletes the {count} keys below {}, the tenant's limits, and the role {}.",
         tenant.prefix,
-        tenant.role(),
-        tenant.users.join(" and ")
+        tenant.role()
     )));
     if !call.switch("yes") {
-        call.io.print_error("To continue, type the name of the tenant:");
+        let users = Users::find(&client, &tenant).await?.describe("It deletes", "It revokes");
+        call.io.print_error(&format!("{users}To continue, type the name of the tenant:"));
         if call.io.read_line().is_none_or(|line| line.trim_ascii() != name.as_bytes()) {
             return Err(Exit::error(
                 "nothing was deleted, because the answer is not the name: a script can use --yes",
@@ -37,32 +37,31 @@ pub(crate) async fn remove(call: &mut Call) -> Result<(), Exit> {
         Exit::error("nothing was deleted, because the tenant has got another prefix")
     })?;
     // Without its users, the tenant cannot write again.
-    delete_users(&client, &tenant.users).await?;
+    let users = Users::find(&client, &tenant).await?;
+    users.end_access(&client).await?;
+    call.io.print(users.describe("Deleted", "Revoked"))?;
     if has_role(&client, &tenant.role()).await? {
         client.role_delete(&tenant.role()).await?;
     }
     client.delete(tenant.freeze_key()).await?;
     delete_keys(&client, &tenant.prefix).await?;
-    let last =
-        client.txn().then(Delete::new(tenant.rule_key())).then(Delete::new(tenant.key())).await?;
+    let records = [tenant.prefix_rule_key(), tenant.client_rule_key(), tenant.key()];
+    let last = records.iter().fold(client.txn(), |txn, key| txn.then(Delete::new(key))).await?;
     call.io
         .print(format!("Removed the tenant {name}.\n{}", remains(&client, last.revision()).await))
 }
 
 /// A move's freeze would reject the deletion after the users are gone.
 async fn check_no_move(client: &Client, tenant: &Tenant) -> Result<(), Exit> {
-    let (folder, own) = (Freeze::Move.key(b""), tenant.prefix.as_bytes());
+    let folder = Freeze::Move.key(b"");
     let freezes = client.get(&folder[..]).prefix().keys_only().await?.kvs;
     let mut prefixes = freezes.iter().map(|kv| &kv.key[folder.len()..]);
-    prefixes.find(|prefix| prefix.starts_with(own) || own.starts_with(prefix)).map_or(
-        Ok(()),
-        |prefix| {
-            Err(Exit::error(format!(
-                "a move has frozen its keys: when no client uses this cluster, run `{}` first",
-                go::shell_command("quoratectl move", prefix, " --unfreeze")
-            )))
-        },
-    )
+    prefixes.find(|prefix| tenant.overlaps(prefix)).map_or(Ok(()), |prefix| {
+        Err(Exit::error(format!(
+            "a move has frozen its keys: when no client uses this cluster, run `{}` first",
+            go::shell_command("quoratectl move", prefix, " --unfreeze")
+        )))
+    })
 }
 
 async fn delete_keys(client: &Client, prefix: &str) -> client::Result<()> {
@@ -101,7 +100,7 @@ async fn remains(client: &Client, revision: i64) -> String {
         format!("- in the continuous backup, for its retention of {retention}, and until it deletes the last base that has them\n")
     });
     format!(
-        "Its old values remain:\n\
+        "Its leases remain until they expire. Its old values remain:\n\
          - in the history, until a compaction at revision {revision} or later. {compaction}\n\
          - in the members' files, until a `defrag` after that compaction, and until later writes have replaced the files of the log\n\
          {}- in earlier snapshot files, until you delete them. The restore of a backup also returns the tenant's users\n",
