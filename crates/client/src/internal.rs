@@ -6,7 +6,7 @@ use std::time::Duration;
 
 pub use crate::concurrency::queue::QueueEntry;
 pub use crate::concurrency::store::{Events, Store};
-pub use crate::transport::http2;
+pub use crate::transport::{admit_responses, http2};
 
 /// The operations of locks and elections as functions, for implementations of [`Store`]. A function such as `lock` or
 /// `campaign` runs the complete operation.

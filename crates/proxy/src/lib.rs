@@ -1,7 +1,8 @@
 //! Proxies between clients and members: `gateway` forwards connections, `grpc-proxy` forwards gRPC calls.
 //!
 //! The program `quorate` runs the commands in [`PROXY`], and the crate `ctl` parses their flags. So this crate is
-//! between the two, in layer F9 of ARCHITECTURE.md. It does not depend on the server.
+//! between the two, in layer F9 of ARCHITECTURE.md. Of the server, it uses only the syntax and the default of
+//! `--memory-budget`.
 
 mod address;
 mod gateway;
@@ -46,8 +47,8 @@ static GRPC_PROXY: Command = Command::group(
     "Forwards calls to the members of a cluster",
     &[&Command::leaf(grpc_proxy::start, "start", "", "Starts the proxy, which runs until it is stopped")
         .details(
-            "The proxy forwards each call to the next reachable member. It uses one connection to each member for all\n\
-             clients, and one watch for all clients that watch the same keys. TLS is configured separately for the\n\
+            "The proxy forwards each call to the next reachable member. All clients share its connections to the members,\n\
+             and it uses one watch for all clients that watch the same keys. TLS is configured separately for the\n\
              connections from clients and to members.",
         )
         .examples(&[
@@ -91,6 +92,8 @@ static GRPC_PROXY: Command = Command::group(
             Flag::switch("experimental-enable-grpc-logging", NO_EFFECT),
             Flag::switch("experimental-serializable-ordering", "ensure serializable reads have monotonically increasing store revisions across endpoints"),
             Flag::text("namespace", "string to prefix to all keys for namespacing requests"),
+            Flag::text("memory-budget", "memory for clients, such as 1GiB; auto is half of the container's limit, or 512MiB (not in etcd)")
+                .default("auto"),
             Flag::text("resolver-prefix", "prefix to use for registering proxy (must be shared with other grpc-proxy members)"),
             Flag::number("resolver-ttl", "specify TTL, in seconds, when registering proxy endpoints"),
             Flag::text("metrics-addr", "additional URL for /metrics and /health only, such as http://127.0.0.1:9090"),

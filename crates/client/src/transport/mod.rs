@@ -3,6 +3,7 @@
 //! This module uses `h2` instead of a gRPC library, because only `h2` reports that a failed request was certainly not
 //! processed ([`Failure::unprocessed`]). The client can retry such a request even if it must not be executed twice.
 
+mod admission;
 mod connection;
 pub mod http2;
 mod message;
@@ -10,6 +11,7 @@ mod pool;
 mod response;
 mod stream;
 
+pub use admission::admit_responses;
 pub(crate) use connection::{Connection, PingSettings};
 pub(crate) use message::{decode, encode};
 pub(crate) use pool::Pool;

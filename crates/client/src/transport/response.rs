@@ -1,6 +1,6 @@
 //! The response to a call: its messages, and the status after the last one.
 
-use super::Failure;
+use super::{Failure, admission};
 use crate::Error;
 use api::Code;
 use bytes::Bytes;
@@ -49,6 +49,7 @@ impl ResponseReader {
             })? {
                 return Ok(Some(message));
             }
+            admission::check(self.messages.announced_len()).map_err(Failure::from_response)?;
             let Some(data) = self.body.data().await else {
                 if !self.messages.is_incomplete() {
                     return Ok(None);

@@ -1,7 +1,9 @@
 //! Accepts connections from clients, and distinguishes HTTP/1 and HTTP/2.
 
+use super::budget::Account;
 use super::http;
 use super::members::{PROXY_CONNECTION_WINDOW_BYTES, PROXY_STREAM_WINDOW_BYTES};
+use super::monitored::Monitored;
 use super::proxy::{Port, Proxy};
 use super::rewound::Rewound;
 use grpc::{PREFACE, read_preface};
@@ -17,6 +19,9 @@ pub(super) const PROXY_ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100)
 /// Time that a client has to send its first bytes, which distinguish HTTP/1 from HTTP/2. Without this limit, unused
 /// connections would occupy the proxy's file descriptors.
 pub(super) const PROXY_OPENING_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Maximum size of the headers of a request, as at a member.
+const HEADER_BYTES_MAX: u32 = 1 << 20;
 
 /// Accepts connections and serves them, each in a task of its own. `port` selects the requests that are served: gRPC
 /// calls and monitoring pages, or only the pages.
@@ -52,15 +57,19 @@ pub(super) async fn serve(mut stream: Stream, proxy: Arc<Proxy>, port: Port) -> 
     if !is_http2 {
         return http::serve(stream, proxy, port).await.map_err(io::Error::other);
     }
+
+    let account = Arc::new(Account::new(&proxy.budget));
+    let stream = Monitored::new(stream, Arc::clone(&account));
     let mut builder = h2::server::Builder::new();
     builder
+        .max_header_list_size(HEADER_BYTES_MAX)
         .initial_window_size(PROXY_STREAM_WINDOW_BYTES.get())
         .initial_connection_window_size(PROXY_CONNECTION_WINDOW_BYTES.get());
     // `Gather` combines small writes, to save system calls.
     let mut connection = builder.handshake(Gather::new(stream)).await.map_err(io::Error::other)?;
     while let Some(call) = connection.accept().await {
         let (request, responder) = call.map_err(io::Error::other)?;
-        tokio::spawn(Arc::clone(&proxy).serve_call(request, responder, port));
+        tokio::spawn(Arc::clone(&proxy).serve_call(request, responder, port, Arc::clone(&account)));
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Forwards a gRPC call to a member, and the response to the client, without parsing their messages.
 
+use super::budget::Account;
 use super::members::{Members, Ready};
 use super::messages;
 use bytes::Bytes;
@@ -48,6 +49,7 @@ pub(super) async fn send(
 /// Forwards a request to a member, and the response to the client.
 pub(super) async fn forward(
     members: &Members,
+    account: &Account,
     request: Request<RecvStream>,
     mut responder: SendResponse<Bytes>,
 ) {
@@ -85,7 +87,7 @@ pub(super) async fn forward(
             responder.send_response(Response::from_parts(head, ()), is_end_stream)
             && !is_end_stream
         {
-            to_client = match forward_to_client(body, to_client).await {
+            to_client = match forward_to_client(body, to_client, account).await {
                 // The member has disconnected during its response, and the client's stream is still open.
                 Some(to_client) => to_client,
                 // The response is complete, or the client has disconnected.
@@ -119,7 +121,7 @@ async fn forward_to_member(
     mut from: RecvStream,
     mut to: SendStream<Bytes>,
 ) -> Result<(), Disconnected> {
-    let copied = copy_stream(&mut from, &mut to).await;
+    let copied = copy_stream(&mut from, &mut to, None).await;
     if let Err(Disconnected::Source) = copied {
         to.send_reset(Reason::CANCEL);
     }
@@ -131,17 +133,20 @@ async fn forward_to_member(
 async fn forward_to_client(
     mut from: RecvStream,
     mut to: SendStream<Bytes>,
+    account: &Account,
 ) -> Option<SendStream<Bytes>> {
-    match copy_stream(&mut from, &mut to).await {
+    match copy_stream(&mut from, &mut to, Some(account)).await {
         Err(Disconnected::Source) => Some(to),
         Ok(()) | Err(Disconnected::Destination) => None,
     }
 }
 
 /// Copies the data and the trailers of a stream, and ends `to`. If the source disconnects, `to` remains open.
+/// `client` is the account of the destination, or `None` if that is a member.
 async fn copy_stream(
     from: &mut RecvStream,
     to: &mut SendStream<Bytes>,
+    client: Option<&Account>,
 ) -> Result<(), Disconnected> {
     loop {
         let next = tokio::select! {
@@ -151,7 +156,11 @@ async fn copy_stream(
         let Some(next) = next else { break };
         let data = next.map_err(|_| Disconnected::Source)?;
         let len = data.len();
-        if !messages::send(to, data).await {
+        let is_sent = match client {
+            Some(account) => account.send(to, data, Some(&*from.flow_control())).await,
+            None => send_to_member(to, data).await,
+        };
+        if !is_sent {
             return Err(Disconnected::Destination);
         }
         // Reopen the source's flow-control window only now that `to` has accepted the bytes. So a slow destination
@@ -164,4 +173,19 @@ async fn copy_stream(
         None => to.send_data(Bytes::new(), true),
     };
     result.map_err(|_| Disconnected::Destination)
+}
+
+/// Sends data as fast as a member accepts it. Returns false if the member has disconnected.
+async fn send_to_member(stream: &mut SendStream<Bytes>, mut data: Bytes) -> bool {
+    while !data.is_empty() {
+        stream.reserve_capacity(data.len());
+        let Some(Ok(capacity)) = poll_fn(|context| stream.poll_capacity(context)).await else {
+            return false;
+        };
+        let part = data.split_to(capacity.min(data.len()));
+        if stream.send_data(part, false).is_err() {
+            return false;
+        }
+    }
+    true
 }

@@ -6,15 +6,20 @@
 //! Compat: for each cached key, the leasing view writes an owner key to the cluster. As in etcd, the owner keys are in
 //! the namespace too.
 
+use super::budget::Account;
+use super::leases::Leases;
 use super::messages::{self, Messages};
+use super::reservation::Reservation;
 use api::schema::Method;
 use bytes::Bytes;
-use client::pb;
+use client::pb::{self, request_op::Request};
 use client::{Client, Kv, Leasing, Namespace, Ordered};
 use grpc::{Code, Status};
 use h2::server::SendResponse;
 use http::HeaderMap;
+use net::boxed;
 use std::future::poll_fn;
+use std::sync::Arc;
 
 /// The views through which clients access keys.
 #[derive(Debug)]
@@ -44,9 +49,11 @@ impl KeyViews {
         let has_views = self.is_exclusive() || self.ordered.is_some();
         let key_methods = ["Range", "RangeStream", "Put", "DeleteRange", "Txn"];
         let method = path.strip_prefix("/etcdserverpb.KV/");
-        let is_time_to_live = path == "/etcdserverpb.Lease/LeaseTimeToLive";
+        // All other methods for leases can reveal or delete keys. That includes those that the proxy does not know.
+        let concerns_keys = |method: &str| !["LeaseGrant", "LeaseKeepAlive"].contains(&method);
+        let lease_method = path.strip_prefix("/etcdserverpb.Lease/");
         method.is_some_and(|method| has_views && key_methods.contains(&method))
-            || (is_time_to_live && !self.namespace.is_empty())
+            || (!self.namespace.is_empty() && lease_method.is_some_and(concerns_keys))
     }
 
     /// Returns true if the proxy must control the access to keys: because its clients are restricted to a namespace, or
@@ -61,74 +68,138 @@ impl KeyViews {
         &self,
         path: &str,
         headers: &HeaderMap,
-        mut messages: Messages,
+        messages: Messages,
         mut responder: SendResponse<Bytes>,
+        account: &Arc<Account>,
     ) {
         let result = tokio::select! {
-            result = self.execute(path, token(headers), &mut messages) => result,
+            result = self.execute_within_budget(path, token(headers), messages, account) => result,
             // The client has canceled the call, or its deadline has passed.
             _ = poll_fn(|context| responder.poll_reset(context)) => return,
         };
-        messages::respond(responder, result).await;
+        messages::respond(responder, result, account).await;
     }
 
-    async fn execute(
+    async fn execute_within_budget(
         &self,
         path: &str,
         token: Option<&str>,
-        messages: &mut Messages,
+        mut messages: Messages,
+        account: &Arc<Account>,
     ) -> Result<Bytes, Status> {
+        let call = ParsedCall::read(path, &mut messages).await?;
+        let reservation = Reservation::new(account, call.is_read());
+        loop {
+            let executing = boxed(self.execute(call.clone(), token));
+            if let Some(response) = reservation.attempt(executing).await? {
+                return Ok(response);
+            }
+        }
+    }
+
+    /// Returns the encoded response.
+    async fn execute(&self, call: ParsedCall, token: Option<&str>) -> Result<Bytes, Status> {
         let client = match token {
             Some(token) => self.call_client.with_token(token)?,
             None => self.call_client.clone(),
         };
-        if path == "/etcdserverpb.Lease/LeaseTimeToLive" {
-            return self.time_to_live(&client, messages).await;
-        }
+
+        let leases = Leases { client: &client, namespace: self.namespace.as_bytes() };
+        Ok(match call {
+            ParsedCall::Keys(call) => self.execute_in_views(&client, call, token.is_some()).await?,
+            ParsedCall::TimeToLive(request) => {
+                messages::frame(&leases.time_to_live(request).await?)
+            }
+            ParsedCall::Leases => messages::frame(&leases.list().await?),
+            ParsedCall::Revoke(request) => messages::frame(&leases.revoke(request.id).await?),
+        })
+    }
+
+    async fn execute_in_views(
+        &self,
+        client: &Client,
+        call: KeyCall,
+        has_token: bool,
+    ) -> Result<Bytes, Status> {
         match (&self.leasing, &self.ordered) {
             // The cache cannot check the permissions of a user.
-            (Some(_), _) if token.is_some() => {
+            (Some(_), _) if has_token => {
                 let text =
                     "a proxy with --experimental-leasing-prefix rejects calls with an auth token";
                 Err(Status::new(Code::FailedPrecondition, text))
             }
-            (Some(leasing), _) => self.execute_in_namespace(leasing.clone(), path, messages).await,
+            (Some(leasing), _) => self.execute_in_namespace(leasing.clone(), call).await,
             (None, Some(ordered)) => {
                 // `of` returns a view that uses `client`, and shares the highest known revision with `ordered`.
-                self.execute_in_namespace(ordered.of(client), path, messages).await
+                self.execute_in_namespace(ordered.of(client.clone()), call).await
             }
-            (None, None) => self.execute_in_namespace(client, path, messages).await,
+            (None, None) => self.execute_in_namespace(client.clone(), call).await,
         }
     }
 
-    async fn execute_in_namespace<K: Kv>(
-        &self,
-        store: K,
-        path: &str,
-        messages: &mut Messages,
-    ) -> Result<Bytes, Status> {
+    async fn execute_in_namespace<K: Kv>(&self, store: K, call: KeyCall) -> Result<Bytes, Status> {
         if self.namespace.is_empty() {
-            call_store(&store, path, messages).await
+            call_store(&store, call).await
         } else {
-            call_store(&Namespace::new(store, self.namespace.as_str()), path, messages).await
+            call_store(&Namespace::new(store, self.namespace.as_str()), call).await
         }
     }
+}
 
-    /// Returns the remaining time of a lease. Of the lease's keys, the response has only those in the namespace,
-    /// without its prefix.
-    async fn time_to_live(
-        &self,
-        client: &Client,
-        messages: &mut Messages,
-    ) -> Result<Bytes, Status> {
-        let request: pb::LeaseTimeToLiveRequest = messages.one().await?;
-        let mut response = client.time_to_live(request.id, request.keys).await?;
-        let without_namespace = |key: &Bytes| {
-            key.starts_with(self.namespace.as_bytes()).then(|| key.slice(self.namespace.len()..))
-        };
-        response.keys = response.keys.iter().filter_map(without_namespace).collect();
-        Ok(messages::frame(&response))
+/// A call that the proxy executes itself, with its request.
+#[derive(Clone)]
+enum ParsedCall {
+    Keys(KeyCall),
+    TimeToLive(pb::LeaseTimeToLiveRequest),
+    Leases,
+    Revoke(pb::LeaseRevokeRequest),
+}
+
+/// A call of the service KV.
+#[derive(Clone)]
+enum KeyCall {
+    Range(pb::RangeRequest),
+    RangeStream(pb::RangeRequest),
+    Put(pb::PutRequest),
+    DeleteRange(pb::DeleteRangeRequest),
+    Txn(pb::TxnRequest),
+}
+
+impl ParsedCall {
+    async fn read(path: &str, messages: &mut Messages) -> Result<ParsedCall, Status> {
+        Ok(match path.strip_prefix("/etcdserverpb.").unwrap_or_default() {
+            "KV/Range" => Self::Keys(KeyCall::Range(messages.one().await?)),
+            "KV/RangeStream" => Self::Keys(KeyCall::RangeStream(messages.one().await?)),
+            "KV/Put" => Self::Keys(KeyCall::Put(messages.one().await?)),
+            "KV/DeleteRange" => Self::Keys(KeyCall::DeleteRange(messages.one().await?)),
+            "KV/Txn" => Self::Keys(KeyCall::Txn(messages.one().await?)),
+            "Lease/LeaseTimeToLive" => Self::TimeToLive(messages.one().await?),
+            "Lease/LeaseLeases" => {
+                messages.one().await.map(|_: pb::LeaseLeasesRequest| Self::Leases)?
+            }
+            "Lease/LeaseRevoke" => Self::Revoke(messages.one().await?),
+            _ => return Err(Status::new(Code::Unimplemented, "unknown method")),
+        })
     }
+
+    /// Returns true if the call changes nothing, so that it can be repeated.
+    fn is_read(&self) -> bool {
+        match self {
+            Self::Keys(KeyCall::Range(_) | KeyCall::RangeStream(_))
+            | Self::TimeToLive(_)
+            | Self::Leases => true,
+            Self::Keys(KeyCall::Put(_) | KeyCall::DeleteRange(_)) | Self::Revoke(_) => false,
+            Self::Keys(KeyCall::Txn(txn)) => is_read_only(txn),
+        }
+    }
+}
+
+fn is_read_only(txn: &pb::TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).all(|operation| match &operation.request {
+        None | Some(Request::RequestRange(_)) => true,
+        Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) => false,
+        Some(Request::RequestTxn(nested)) => is_read_only(nested),
+    })
 }
 
 /// The methods by which a client could get the keys of all namespaces: directly, or as a member of its own.
@@ -150,7 +221,7 @@ const CLUSTER_SERVICES: [&str; 5] = [
 /// Returns true for a method that concerns the whole cluster: `Compact`, and the methods of `CLUSTER_SERVICES`. Returns
 /// false for unknown paths, because a member may serve keys there, as its JSON gateway does.
 ///
-/// The proxy handles a few of these methods itself, such as `LeaseTimeToLive` with a namespace, so the caller must
+/// The proxy handles a few of these methods itself, such as `LeaseRevoke` with a namespace, so the caller must
 /// check for those first. The others are forwarded, even with a namespace or leasing.
 pub(super) fn is_cluster_wide_method(path: &str) -> bool {
     let method = path.strip_prefix('/').and_then(Method::by_name);
@@ -162,21 +233,16 @@ pub(super) fn is_cluster_wide_method(path: &str) -> bool {
 
 /// Executes a call of the service KV on `store`, and returns the encoded response. `RangeStream` responds with the
 /// whole range in a single message.
-async fn call_store<K: Kv>(
-    store: &K,
-    path: &str,
-    messages: &mut Messages,
-) -> Result<Bytes, Status> {
-    Ok(match path.rsplit('/').next() {
-        Some("Range") => messages::frame(&store.range(messages.one().await?).await?),
-        Some("RangeStream") => {
-            let range_response = Some(store.range(messages.one().await?).await?);
+async fn call_store<K: Kv>(store: &K, call: KeyCall) -> Result<Bytes, Status> {
+    Ok(match call {
+        KeyCall::Range(request) => messages::frame(&store.range(request).await?),
+        KeyCall::RangeStream(request) => {
+            let range_response = Some(store.range(request).await?);
             messages::frame(&pb::RangeStreamResponse { range_response })
         }
-        Some("Put") => messages::frame(&store.put_request(messages.one().await?).await?),
-        Some("DeleteRange") => messages::frame(&store.delete_range(messages.one().await?).await?),
-        Some("Txn") => messages::frame(&store.txn_request(messages.one().await?).await?),
-        _ => return Err(Status::new(Code::Unimplemented, "unknown method")),
+        KeyCall::Put(request) => messages::frame(&store.put_request(request).await?),
+        KeyCall::DeleteRange(request) => messages::frame(&store.delete_range(request).await?),
+        KeyCall::Txn(request) => messages::frame(&store.txn_request(request).await?),
     })
 }
 

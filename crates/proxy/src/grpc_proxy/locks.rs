@@ -5,6 +5,7 @@
 //! for the election `x` returns the oldest key that starts with `x/`. So this proxy adds the namespace as a prefix to
 //! the names and keys in requests, and removes it from responses.
 
+use super::budget::Account;
 use super::call::{self, Sent, member_gone};
 use super::members::Members;
 use super::messages::{self, Messages, frame};
@@ -20,6 +21,7 @@ use h2::server::SendResponse;
 use http::{Request, Response, header};
 use prost::Message;
 use std::future::poll_fn;
+use std::sync::Arc;
 
 /// Returns true for a call about locks or elections.
 pub(super) fn is_lock_or_election_method(path: &str) -> bool {
@@ -34,6 +36,7 @@ pub(super) fn unknown_method(path: &str) -> Status {
 /// A call, with the data that is needed to respond to it.
 pub(super) struct Call<'a> {
     pub(super) members: &'a Members,
+    pub(super) account: &'a Arc<Account>,
     pub(super) request: Request<RecvStream>,
     /// Sends the response to the client.
     pub(super) to: SendResponse<Bytes>,
@@ -104,7 +107,7 @@ impl Call<'_> {
             }
             path => {
                 let status = unknown_method(path);
-                messages::respond(self.to, Err(status)).await;
+                messages::respond(self.to, Err(status), self.account).await;
             }
         }
     }
@@ -118,18 +121,18 @@ impl Call<'_> {
         Q: Message + Default,
         A: Message + Default,
     {
-        let Call { members, request, to: mut responder, .. } = self;
+        let Call { members, account, request, to: mut responder } = self;
         let (mut head, body) = request.into_parts();
         // The prefix changes the length of the message.
         head.headers.remove(header::CONTENT_LENGTH);
         // Otherwise, the member could compress its response in a format that only the client can decompress.
         head.headers.remove("grpc-accept-encoding");
-        let mut messages = Messages::new(&head.headers, body);
+        let mut messages = Messages::of_request(&head, body, account);
         // The proxy sends the message uncompressed.
         head.headers.remove("grpc-encoding");
         let mut message: Q = match messages.one().await {
             Ok(message) => message,
-            Err(status) => return messages::respond(responder, Err(status)).await,
+            Err(status) => return messages::reject(&mut responder, &status),
         };
         convert_request(&mut message);
         // `false`: the headers do not end the stream, because the message follows.
@@ -152,7 +155,7 @@ impl Call<'_> {
         };
         let (head, body) = response.into_parts();
         let is_end_stream = body.is_end_stream();
-        let mut responses = Messages::new(&head.headers, body);
+        let mut responses = Messages::new(&head.headers, body, account);
         let Ok(mut stream) = responder.send_response(Response::from_parts(head, ()), is_end_stream)
         else {
             return;
@@ -169,7 +172,9 @@ impl Call<'_> {
             match next {
                 Ok(Some(mut message)) => {
                     convert_response(&mut message);
-                    if !messages::send(&mut stream, frame(&message)).await {
+                    let data = frame(&message);
+                    drop(message);
+                    if !account.send(&mut stream, data, Some(responses.window())).await {
                         return;
                     }
                 }

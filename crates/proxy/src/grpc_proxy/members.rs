@@ -1,5 +1,5 @@
-//! The connections to the members. All clients of the proxy share one HTTP/2 connection to each member, for gRPC calls.
-//! HTTP/1 requests use separate connections.
+//! The connections to the members. A [`Members`] has one HTTP/2 connection to each member, which the gRPC calls of all
+//! clients share. HTTP/1 requests use separate connections.
 
 use bytes::Bytes;
 use client::internal::http2::{self, ActiveCall, ActiveCalls, Windows};

@@ -1,5 +1,6 @@
 //! The state that all connections of the proxy share.
 
+use super::budget::Budget;
 use super::counters::Counters;
 use super::keys::KeyViews;
 use super::members::Members;
@@ -23,6 +24,10 @@ pub(super) enum Port {
 #[derive(Debug)]
 pub(super) struct Proxy {
     pub(super) members: Members,
+    /// The same members with separate connections, for renewals, revocations and health checks. Large requests and
+    /// unread responses can fill the windows of the other connections.
+    pub(super) upkeep_members: Members,
+    pub(super) budget: Arc<Budget>,
     /// The proxy's own clients of the cluster, and the views through which it accesses keys, such as a namespace.
     pub(super) keys: KeyViews,
     /// The addresses of the cluster's proxies, which clients receive instead of the member list.
@@ -47,7 +52,8 @@ impl Proxy {
             None => self.keys.client.clone(),
         };
         let counters = Arc::clone(&self.counters);
-        let watches = Arc::new(Watches::new(client, &self.keys.namespace, counters));
+        let history = self.budget.history.clone();
+        let watches = Arc::new(Watches::new(client, &self.keys.namespace, counters, history));
         all.insert(key, Arc::downgrade(&watches));
         Ok(watches)
     }

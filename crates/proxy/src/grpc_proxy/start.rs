@@ -2,6 +2,7 @@
 //! (`cli::Call`). In all other names in this file, "call" means a gRPC call.
 
 use super::accept::accept;
+use super::budget::Budget;
 use super::keys::KeyViews;
 use super::members::{KeepAlive, Members};
 use super::proxy::{Port, Proxy};
@@ -37,6 +38,7 @@ pub(crate) fn start(cli: &mut Call) -> Result<(), Exit> {
 /// Runs the proxy until it is stopped.
 async fn run(cli: &mut Call) -> Result<(), Exit> {
     let registry_flags = registry_flags(cli)?;
+    let budget_bytes = config::memory_budget(cli.text("memory-budget")).map_err(Exit::error)?;
     let command_and_parents = &cli.path;
     for flag in command_and_parents.iter().flat_map(|command| command.flags) {
         let has_effect = flag.about != NO_EFFECT;
@@ -54,6 +56,8 @@ async fn run(cli: &mut Call) -> Result<(), Exit> {
     let metrics_address = metrics_address(cli, &security)?;
     let addresses = member_addresses(cli, is_secure).await?;
     let endpoints: Vec<String> = addresses.iter().map(Address::to_string).collect();
+    let upkeep_members =
+        Members::new(addresses.clone(), dialer.clone(), http1_dialer.clone(), keep_alive(cli));
     let members = Members::new(addresses, dialer, http1_dialer, keep_alive(cli));
     let config = || Config::new(endpoints.iter().cloned());
     let client = connect(config(), &member_options)?;
@@ -85,7 +89,9 @@ async fn run(cli: &mut Call) -> Result<(), Exit> {
         tokio::spawn(boxed(registry_watch));
     }
     let (counters, watches) = (Arc::default(), Mutex::default());
-    let proxy = Arc::new(Proxy { members, keys, registry, counters, watches });
+    let budget = Arc::new(Budget::new(budget_bytes));
+    let proxy =
+        Arc::new(Proxy { members, upkeep_members, budget, keys, registry, counters, watches });
     let sync_interval = cli.duration("endpoints-auto-sync-interval");
     if !sync_interval.is_zero() {
         let other_clients = vec![call_client, registry_client];
@@ -244,7 +250,9 @@ async fn follow_members(
             client.set_endpoints(&endpoints).expect("`sync` has validated the endpoints");
         }
         let addresses = endpoints.iter().filter_map(|text| parse_endpoint(text, is_secure).ok());
-        proxy.members.set(addresses.collect());
+        let addresses = Vec::from_iter(addresses);
+        proxy.upkeep_members.set(addresses.clone());
+        proxy.members.set(addresses);
     }
 }
 

@@ -1,6 +1,7 @@
 //! A proxy within the process, for the tests of all modules.
 
 use super::accept::serve;
+use super::budget::{Account, Budget};
 use super::keys::KeyViews;
 use super::members::{KeepAlive, Members};
 use super::proxy::{Port, Proxy};
@@ -23,7 +24,8 @@ pub(super) fn proxy(
     let address = Address::parse("http://member.test:1").expect("a URL");
     let time = Duration::from_secs(10);
     let keep_alive = KeepAlive { interval: time, timeout: time, without_calls: false };
-    let members = Members::new(vec![address], dialer.clone(), dialer, keep_alive);
+    let [members, upkeep_members] = [(); 2]
+        .map(|()| Members::new(vec![address.clone()], dialer.clone(), dialer.clone(), keep_alive));
     let client = Config::in_process(dial_member.clone()).connect().expect("the settings are valid");
     // Unlike `client`, this one has no timeout.
     let call_client = connect_for_calls(Config::in_process(dial_member), &TlsOptions::default());
@@ -32,9 +34,20 @@ pub(super) fn proxy(
     let keys = KeyViews { client, call_client, namespace, ordered: None, leasing: None };
     let registry = Arc::new(Registry::new(""));
     let (counters, watches) = (Arc::default(), Mutex::default());
-    let mut proxy = Proxy { members, keys, registry, counters, watches };
+    let mut proxy =
+        Proxy { members, upkeep_members, budget: budget(), keys, registry, counters, watches };
     configure(&mut proxy);
     Arc::new(proxy)
+}
+
+/// Returns the default budget of a machine without a memory limit.
+pub(super) fn budget() -> Arc<Budget> {
+    Arc::new(Budget::new(512 << 20))
+}
+
+/// Returns the account of the only client of such a budget.
+pub(super) fn account() -> Arc<Account> {
+    Arc::new(Account::new(&budget()))
 }
 
 /// Opens a connection to a port of a proxy, and returns the client's end.

@@ -21,6 +21,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 mod exact_limits;
 mod failures;
+mod leases;
+mod memory;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -216,7 +218,7 @@ async fn only_permitted_calls_reach_the_members() {
         let error = unknown_method(&connect(&proxy)).await;
         assert_eq!(error.code(), Code::Unimplemented);
         assert!(error.to_string().ends_with("for this proxy"), "{error}");
-        connect(&proxy).leases().await.expect("calls about leases are forwarded");
+        connect(&proxy).leases().await.expect("calls about leases are served");
     }
     let with_address = proxy(dial(&server), |proxy| {
         proxy.registry = Arc::new(Registry::new("http://local.test:1"));

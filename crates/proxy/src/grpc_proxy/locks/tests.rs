@@ -2,7 +2,7 @@
 //! removes it from the responses.
 
 use super::super::proxy::Port;
-use super::super::testing::{open, proxy};
+use super::super::testing::{account, open, proxy};
 use super::*;
 use api::etcdserverpb::ResponseHeader;
 use api::mvccpb::KeyValue;
@@ -107,7 +107,7 @@ async fn member(stream: DuplexStream, conversions: Arc<Vec<Conversion>>) {
             let (path, [_, expected, response, _]) =
                 conversions.iter().find(has_path).expect("a known path");
             assert_eq!(read(&mut body).await, expected, "{path}");
-            messages::respond(responder, Ok(response.clone())).await;
+            messages::respond(responder, Ok(response.clone()), &account()).await;
         });
     }
 }

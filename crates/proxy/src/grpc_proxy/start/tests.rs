@@ -44,6 +44,8 @@ async fn endpoint_sync_updates_all_clients_even_after_a_failed_member_list() {
         }
         let ready = proxy.members.ready().await.expect("the member is reachable");
         assert_eq!(ready.address.to_string(), url);
+        let ready = proxy.upkeep_members.ready().await.expect("the member is reachable");
+        assert_eq!(ready.address.to_string(), url);
     }
 }
 
@@ -91,6 +93,7 @@ fn inconsistent_flags_are_rejected() {
         (&registry[..2], "invalid resolver-ttl 0"),
         (&without_url, "invalid advertise-client-url \"\""),
         (&["--metrics-addr", &metrics], "--metrics-addr has https, and there is no certificate"),
+        (&["--memory-budget", "512"], "is not auto or a size of at least 16MiB"),
         (&["--trusted-ca-file", "ca.pem"], "--trusted-ca-file needs a certificate of the proxy"),
     ] {
         let error = error_of(flags);

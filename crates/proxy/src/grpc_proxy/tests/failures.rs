@@ -26,14 +26,14 @@ const LOCK: &str = "/v3lockpb.Lock/Lock";
 const OBSERVE: &str = "/v3electionpb.Election/Observe";
 
 /// A client's HTTP/2 connection to a proxy, which closes when this is dropped.
-struct Connection {
+pub(super) struct Connection {
     sender: SendRequest<Bytes>,
     _task: JoinSet<()>,
 }
 
 impl Connection {
     /// Connects to the proxy. `window` is the client's flow-control window for each stream, in bytes.
-    async fn open(proxy: &Arc<Proxy>, window: u32) -> Connection {
+    pub(super) async fn open(proxy: &Arc<Proxy>, window: u32) -> Connection {
         let mut builder = h2::client::Builder::new();
         let stream = open(proxy, Port::Clients);
         let handshake = builder.initial_window_size(window).handshake(stream).await;
@@ -44,7 +44,7 @@ impl Connection {
     }
 
     /// Starts a gRPC call with `data` as its body. If `is_end` is false, the request stays open for further data.
-    fn call(
+    pub(super) fn call(
         &mut self,
         path: &str,
         data: Bytes,
@@ -60,7 +60,7 @@ impl Connection {
 }
 
 /// Returns the data and the status of a response.
-async fn read(response: ResponseFuture) -> (Bytes, Status) {
+pub(super) async fn read(response: ResponseFuture) -> (Bytes, Status) {
     let response = timeout(100 * SECOND, response).await.expect("the proxy responds");
     let (head, mut body) = response.expect("the stream is open").into_parts();
     let mut all = Vec::new();

@@ -2,8 +2,12 @@
 //!
 //! Watches of the same range form a group (`group.rs`), which shares a single upstream watch on the cluster. A watch
 //! that lags behind its group gets a separate upstream watch until it has caught up.
+//!
+//! A client's queue is *full* if it has no free slot, or no memory for events. Other responses need only a slot.
 
+use super::super::memory::{MESSAGE_OVERHEAD_BYTES, Share};
 use super::super::messages::frame;
+use super::credit::Credit;
 use bytes::Bytes;
 use client::Error;
 use client::pb::event::EventType;
@@ -18,6 +22,9 @@ use tokio::sync::mpsc::{OwnedPermit, Sender};
 /// The watch id in the response to a progress request, and in the response for a watch that could not start. Compat:
 /// the value of etcd.
 const NO_WATCH: i64 = -1;
+
+/// The bytes by which a response can be longer when a member sends its events again, because its header has changed.
+const HEADER_GROWTH_BYTES_MAX: usize = 64;
 
 /// The watch of a client.
 #[derive(Debug)]
@@ -46,6 +53,12 @@ pub(super) struct ClientWatch {
     /// before sending, another waiting watch of the client would get it. Two watches could then pass the slot back and
     /// forth forever, and neither would send anything.
     pub(super) space: Option<OwnedPermit<Bytes>>,
+    /// The memory for events.
+    pub(super) credit: Credit,
+    /// The memory for the events that did not fit into the queue. The watch is *paused* while this is not 0.
+    pub(super) unsent_bytes: usize,
+    /// The memory for the watch itself.
+    pub(super) _share: Share,
 }
 
 /// The state of a watch, according to the responses in the queue of its client.
@@ -97,16 +110,25 @@ pub(super) struct ProgressRequest {
     /// report a revision sets it to 0. The client then gets no response.
     pub(super) min_revision: AtomicI64,
     pub(super) sender: Sender<Bytes>,
+    /// The memory for the request itself.
+    _share: Share,
 }
 
 impl ProgressRequest {
     pub(super) fn new(
         progress_generation: ProgressGeneration,
         sender: Sender<Bytes>,
+        share: Share,
     ) -> ProgressRequest {
         let (min_revision, generation_at_request) =
             (AtomicI64::new(i64::MAX), progress_generation.0.lock().generation);
-        ProgressRequest { progress_generation, generation_at_request, min_revision, sender }
+        ProgressRequest {
+            progress_generation,
+            generation_at_request,
+            min_revision,
+            sender,
+            _share: share,
+        }
     }
 
     /// Prevents the response, because a group cannot report a revision. Those of the other groups could be too high.
@@ -135,10 +157,29 @@ impl ClientWatch {
     /// Sends a response with the id of this watch. `bytes` is the encoded `response`, whose `watch_id` must be 0.
     /// Returns false if the queue is full.
     pub(super) fn send(&mut self, response: &WatchResponse, bytes: &[u8]) -> bool {
+        let message = self.message(response, bytes);
+        self.enqueue(message)
+    }
+
+    /// Like `send`, but takes the memory for a response with events. Pauses the watch if the queue is full.
+    fn send_or_pause(&mut self, response: &WatchResponse, bytes: &[u8]) -> bool {
+        let needed_bytes = bytes.len() + MESSAGE_OVERHEAD_BYTES;
+        let is_sent = self.credit.try_take(needed_bytes).is_some_and(|share| {
+            let message = share.attach(self.message(response, bytes));
+            self.enqueue(message)
+        });
+        self.unsent_bytes = if is_sent { 0 } else { needed_bytes + HEADER_GROWTH_BYTES_MAX };
+        is_sent
+    }
+
+    fn message(&self, response: &WatchResponse, bytes: &[u8]) -> Bytes {
         debug_assert_eq!(response.watch_id, 0, "the caller must not set the watch id");
         // A decoder merges the fields of concatenated messages. So all clients can share `bytes`.
         let id = WatchResponse { watch_id: self.id, ..WatchResponse::default() }.encode_to_vec();
-        let message = grpc::frame(&[&id, bytes]);
+        grpc::frame(&[&id, bytes])
+    }
+
+    fn enqueue(&mut self, message: Bytes) -> bool {
         let (mut phase, space) = (self.phase.lock(), self.space.take());
         if *phase == Phase::Canceled {
             return true;
@@ -162,7 +203,8 @@ impl ClientWatch {
     }
 
     /// Notifies the client that the watch has ended, as soon as the queue has space.
-    pub(super) async fn cancel(&self, error: &Error) {
+    pub(super) async fn cancel(&mut self, error: &Error) {
+        self.release_space();
         // This fails only if the client has disconnected.
         if let Ok(space) = self.sender.reserve().await {
             let mut phase = self.phase.lock();
@@ -172,10 +214,26 @@ impl ClientWatch {
         }
     }
 
-    /// Waits until the queue has a free slot, or the client has disconnected. The slot stays reserved until
-    /// the next `send`, so the caller must send a message afterwards.
+    pub(super) fn is_paused(&self) -> bool {
+        self.unsent_bytes > 0
+    }
+
+    /// Waits until the queue has a free slot, and the memory for the events of a paused watch. Both stay reserved, so the
+    /// caller must send a message afterwards, or call `release_space`.
     pub(super) async fn wait_for_space(&mut self) {
+        // No watch has a slot while it waits for memory. The holder of that memory could be waiting for the slot.
+        self.space = None;
+        if self.is_paused() {
+            self.credit.reserve(self.unsent_bytes).await;
+            self.unsent_bytes = 0;
+        }
         self.space = self.sender.clone().reserve_owned().await.ok();
+    }
+
+    pub(super) fn release_space(&mut self) {
+        self.space = None;
+        self.unsent_bytes = 0;
+        self.credit.release();
     }
 
     /// Sends the events of `response` that pass the filters of the watch, and that the client has not received yet.
@@ -191,14 +249,14 @@ impl ClientWatch {
         self.progress_generation.pass(last);
         let wants_all = response.events.iter().all(|event| is_new(event) && is_wanted(event));
         let sent = match bytes {
-            Some(bytes) if wants_all => self.send(response, bytes),
+            Some(bytes) if wants_all => self.send_or_pause(response, bytes),
             _ => {
                 let events = response.events.iter();
                 let events = events.filter(|event| is_new(event) && is_wanted(event));
                 let events: Vec<Event> = events.cloned().collect();
                 events.is_empty() || {
                     let part = WatchResponse { events, ..response.clone() };
-                    self.send(&part, &part.encode_to_vec())
+                    self.send_or_pause(&part, &part.encode_to_vec())
                 }
             }
         };

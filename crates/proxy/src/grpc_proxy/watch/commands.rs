@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 pub(super) enum Command {
     /// Adds a new watcher to the group.
     Join(ClientWatch),
-    /// Moves a watcher back to the shared watch. The watcher has used a separate watch at a member, because its
-    /// client's queue was full, or because it needed events that are older than those that the group keeps.
+    /// Moves a watcher back to the shared watch. The watcher was paused because its client's queue was full, or has
+    /// used a separate watch at a member for events that are older than those that the group keeps.
     Return(ClientWatch),
     /// Removes the watcher with this `ClientWatch::number`.
     Leave(u64),

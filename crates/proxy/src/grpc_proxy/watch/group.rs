@@ -1,6 +1,7 @@
 //! A *group* consists of the clients' watches of the same keys, and the one watch at a member that they share. Each
 //! group has a task ([`run`]), which owns the [`Group`]. A *watcher* is the watch of a client ([`ClientWatch`]). A
-//! watcher that lags behind the shared watch gets a *separate watch* at a member, until it has caught up.
+//! watcher that lags behind the shared watch gets a *separate watch* at a member, until it has caught up. A watcher
+//! whose queue is full is *paused*: it has no watch at a member, and returns to the group when its client has read enough.
 //!
 //! In the code, a variable named `watch` is a watcher. The type `client::Watcher` is not: it is the proxy's own watch
 //! at a member, as in `shared_watch` and `separate_watch`.
@@ -10,6 +11,7 @@
 
 use super::client_watch::{ClientWatch, Phase, ProgressRequest, revision_of};
 use super::commands::{Command, Commands};
+use super::history::History;
 use super::watches::{Checked, WatchRange, Watches};
 use bytes::Bytes;
 use client::pb::WatchResponse;
@@ -17,7 +19,7 @@ use client::{Error, Watcher};
 use net::boxed;
 use parking_lot::Mutex;
 use prost::Message as _;
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -27,10 +29,6 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 limits::limit! {
-    /// Number of the latest responses of a shared watch that the proxy keeps for clients that start at an earlier
-    /// revision. A client that needs older events gets them from a separate watch first.
-    pub(super) const SHARED_WATCH_HISTORY: usize = 256, random_min 1;
-
     /// Time between two progress requests to a member while a client waits for a progress response. The request must be
     /// repeated, because a member does not respond while a watch lags behind. A separate watch also requests the
     /// progress after this time without a response.
@@ -48,13 +46,10 @@ struct Group {
     failure: watch::Sender<Option<Error>>,
     /// The revision of the latest event of the shared watch; 0 before the first.
     last_revision: i64,
-    /// The first revision from which `history` contains all events; 0 while it is unknown.
-    history_start: i64,
-    /// The latest responses of the shared watch.
-    history: VecDeque<WatchResponse>,
+    history: History,
     /// The watchers that receive the events of the shared watch, by `ClientWatch::number`.
     shared: HashMap<u64, ClientWatch>,
-    /// The watchers with a separate watch, because they are slow, or need events that are no longer in `history`.
+    /// The watchers that are paused, or have a separate watch for events that are no longer in `history`.
     separate: HashMap<u64, SeparateWatch>,
     /// New watchers whose access check has not started. The check is a read at a member, which verifies the token and
     /// its permissions, and returns the member's revision. A watcher joins the group only after this check.
@@ -68,7 +63,7 @@ struct Group {
     next_progress_request: Instant,
 }
 
-/// A watcher with a separate watch.
+/// A watcher that is paused, or has a separate watch.
 struct SeparateWatch {
     task: AbortHandle,
     /// The queue of messages to the client.
@@ -107,7 +102,7 @@ async fn run(watches: Arc<Watches>, range: WatchRange, commands: Commands) {
             let serializable = !group.needs_latest_revision();
             // The others get a separate watch in any case.
             let starts = group.checking.iter().map(|watch| watch.next_revision);
-            let starts = starts.filter(|start| *start >= group.history_start).collect();
+            let starts = starts.filter(|start| *start >= group.history.start).collect();
             check = Some(Box::pin(watches.check(&range, serializable, starts)));
         }
         let response = tokio::select! {
@@ -151,8 +146,7 @@ impl Group {
             commands,
             failure: watch::Sender::default(),
             last_revision: 0,
-            history_start: 0,
-            history: VecDeque::new(),
+            history: History::default(),
             shared: HashMap::new(),
             separate: HashMap::new(),
             unchecked: Vec::new(),
@@ -169,9 +163,9 @@ impl Group {
     }
 
     /// Returns true if the read for the watchers in `checking` must be linearizable, because its revision becomes
-    /// `history_start`, or the start of a watcher that starts "now".
+    /// `history.start`, or the start of a watcher that starts "now".
     fn needs_latest_revision(&self) -> bool {
-        self.history_start == 0 || self.checking.iter().any(|watch| watch.next_revision <= 0)
+        self.history.start == 0 || self.checking.iter().any(|watch| watch.next_revision <= 0)
     }
 
     /// Adds the watchers in `checking` to the group, or cancels them if the read has failed.
@@ -185,8 +179,8 @@ impl Group {
             match &checked {
                 Ok(Checked { revision, doubtful }) => {
                     // The shared watch had started before the revision was requested, so it reports all later events.
-                    if self.history_start == 0 {
-                        self.history_start = revision + 1;
+                    if self.history.start == 0 {
+                        self.history.start = revision + 1;
                     }
                     if doubtful.contains(&watch.next_revision) {
                         self.share_or_separate(watches, range, watch, false);
@@ -272,15 +266,8 @@ impl Group {
     /// `history` that it lacks. If that is not possible, the watcher gets a separate watch.
     fn join(&mut self, watches: &Arc<Watches>, range: &WatchRange, mut watch: ClientWatch) {
         let revision = self.last_revision.max(watch.next_revision - 1);
-        let mut can_share = watch.is_created || watch.confirm(revision);
-        watch.is_created = can_share;
-        if watch.next_revision < self.history_start {
-            can_share = false;
-        } else if watch.next_revision <= self.last_revision {
-            for response in &self.history {
-                can_share = can_share && watch.send_events(response, None);
-            }
-        }
+        watch.is_created = watch.is_created || watch.confirm(revision);
+        let can_share = watch.is_created && self.history.replay(&mut watch);
         self.share_or_separate(watches, range, watch, can_share);
     }
 
@@ -290,7 +277,7 @@ impl Group {
         &mut self,
         watches: &Arc<Watches>,
         range: &WatchRange,
-        watch: ClientWatch,
+        mut watch: ClientWatch,
         can_share: bool,
     ) {
         if watch.sender.is_closed() {
@@ -300,6 +287,7 @@ impl Group {
             if !self.shared.is_empty() {
                 watches.counters.add_shared_watchers(1);
             }
+            watch.release_space();
             self.shared.insert(watch.number, watch);
         } else {
             let (number, sender) = (watch.number, watch.sender.clone());
@@ -309,7 +297,7 @@ impl Group {
             watch.progress_generation.increment();
             // The watcher returns to the shared watch when it has advanced by at least one revision, and has reached
             // the start of `history`.
-            let return_revision = self.history_start.max(watch.next_revision + 1);
+            let return_revision = self.history.start.max(watch.next_revision + 1);
             let (watches, range) = (Arc::clone(watches), range.clone());
             let (commands, failure) = (self.commands.clone(), self.failure.subscribe());
             let task = catch_up(watches, range, watch, return_revision, commands, failure);
@@ -319,7 +307,7 @@ impl Group {
     }
 
     /// Sends the events of a response of the shared watch to the watchers in `shared`, and adds it to `history`. A
-    /// watcher whose queue is full gets a separate watch. A response without events is a progress notification.
+    /// watcher whose queue is full is paused. A response without events is a progress notification.
     fn distribute(&mut self, watches: &Arc<Watches>, range: &WatchRange, response: WatchResponse) {
         let revision = response.header.unwrap_or_default().revision;
         let Some(last) = response.events.iter().filter_map(revision_of).max() else {
@@ -347,13 +335,7 @@ impl Group {
             let watch = self.remove_shared(watches, number).expect("the loop above has found it");
             self.share_or_separate(watches, range, watch, false);
         }
-        self.history.push_back(response);
-        if self.history.len() > SHARED_WATCH_HISTORY.get()
-            && let Some(removed) = self.history.pop_front()
-            && let Some(last) = removed.events.iter().filter_map(revision_of).max()
-        {
-            self.history_start = self.history_start.max(last + 1);
-        }
+        self.history.push(last, bytes.into(), &watches.history_memory);
     }
 
     /// Completes the progress requests of the clients whose watchers are all at `revision`. The others are repeated: a
@@ -403,7 +385,7 @@ impl Group {
 }
 
 /// Notifies a client that its watch has ended. The client may be slow, and must not delay the others.
-fn cancel_in_background(watch: ClientWatch, error: Error) {
+fn cancel_in_background(mut watch: ClientWatch, error: Error) {
     tokio::spawn(boxed(async move { watch.cancel(&error).await }));
 }
 
@@ -422,7 +404,7 @@ async fn catch_up(
         error = wait_for_failure(&mut failure) => Err(error),
         result = send_missing_events(&watches, &range, &mut watch, return_revision) => result,
     };
-    let (watch, error) = match result {
+    let (mut watch, error) = match result {
         Err(error) => (watch, error),
         Ok(()) => {
             // `push` returns the command only if the group has ended.
@@ -448,8 +430,8 @@ async fn wait_for_failure(failure: &mut watch::Receiver<Option<Error>>) -> Error
     }
 }
 
-/// Sends the events of a separate watch to a watcher, as fast as its client reads them. Returns when the watcher has
-/// received all events before `return_revision`, or the client has disconnected.
+/// Sends the events of a separate watch to a watcher. Returns when the watcher has received all events before
+/// `return_revision`, its queue is full, or the client has disconnected. A paused watcher only waits for space.
 async fn send_missing_events(
     watches: &Watches,
     range: &WatchRange,
@@ -463,6 +445,12 @@ async fn send_missing_events(
             watch.wait_for_space().await;
         }
     }
+    if watch.is_paused() {
+        // The history of the group may still have the events.
+        watch.wait_for_space().await;
+        return Ok(());
+    }
+
     let mut separate_watch = watches.start(range, watch.next_revision).await?;
     while watch.next_revision < return_revision && !watch.sender.is_closed() {
         let response = tokio::select! {
@@ -474,8 +462,9 @@ async fn send_missing_events(
             }
         };
         let response = WatchResponse { watch_id: 0, ..response };
-        while !watch.send_events(&response, None) {
-            watch.wait_for_space().await;
+        if !watch.send_events(&response, None) {
+            // The separate watch must end, because it would collect further events in memory.
+            break;
         }
         if response.events.is_empty() {
             let revision = response.header.unwrap_or_default().revision;
@@ -509,7 +498,9 @@ impl Drop for Membership {
 #[cfg(test)]
 mod tests {
     use super::super::client_watch::ProgressGeneration;
+    use super::super::credit::Credit;
     use super::*;
+    use crate::grpc_proxy::memory::{Memory, Share};
     use client::Config;
     use fake_server::FakeServer;
     use tokio::sync::mpsc::channel;
@@ -518,7 +509,7 @@ mod tests {
     async fn the_watcher_of_a_disconnected_client_is_not_kept() {
         let server = FakeServer::default();
         let client = Config::in_process(move || server.open()).connect().expect("valid settings");
-        let watches = Arc::new(Watches::new(client, "", Arc::default()));
+        let watches = Arc::new(Watches::new(client, "", Arc::default(), Memory::new(0)));
         let range = WatchRange { key: "a".into(), end: Bytes::new(), prev_kv: false };
         for (is_connected, can_share) in [(true, true), (false, true), (false, false)] {
             let (sender, mut frames) = channel(1);
@@ -537,6 +528,9 @@ mod tests {
                 progress_generation: ProgressGeneration::default(),
                 sender,
                 space: None,
+                credit: Credit::new(Memory::new(0)),
+                unsent_bytes: 0,
+                _share: Share::default(),
             };
             let mut group = Group::new(Commands::default());
             group.share_or_separate(&watches, &range, watch, can_share);
@@ -551,13 +545,15 @@ mod tests {
         let range = WatchRange { key: "a".into(), end: Bytes::new(), prev_kv: false };
         let (sender, mut frames) = channel(2);
         let [mut failing, mut other] = [(); 2].map(|()| Group::new(Commands::default()));
-        let [pending, queued] =
-            [(); 2].map(|()| Arc::new(ProgressRequest::new(<_>::default(), sender.clone())));
+        let [pending, queued] = [(); 2].map(|()| {
+            Arc::new(ProgressRequest::new(<_>::default(), sender.clone(), Share::default()))
+        });
         other.progress_requests = vec![Arc::clone(&pending), Arc::clone(&queued)];
         other.report_progress(9);
         failing.add_progress_request(pending);
         drop(failing.commands.push(Command::Progress(queued)));
-        failing.fail(&Watches::new(client, "", Arc::default()), &range, &Error::Compacted(5));
+        let watches = Watches::new(client, "", Arc::default(), Memory::new(0));
+        failing.fail(&watches, &range, &Error::Compacted(5));
         assert!(frames.try_recv().is_err());
     }
 }

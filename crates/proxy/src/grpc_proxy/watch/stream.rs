@@ -1,15 +1,19 @@
 //! The watch stream of a client of the gRPC proxy. Each watch on the stream joins a group (`group.rs`): the client
 //! watches of the same key range, which share one watch on the cluster.
 
+use super::super::budget::{Account, CALL_BYTES, exhausted};
+use super::super::memory::Memory;
 use super::super::messages::{self, Messages, frame};
 use super::client_watch::{ClientWatch, Phase, ProgressGeneration, ProgressRequest};
 use super::commands::Command;
+use super::credit::Credit;
 use super::group::Membership;
 use super::watches::{WatchRange, Watches};
 use bytes::Bytes;
 use client::pb::watch_create_request::FilterType;
 use client::pb::watch_request::RequestUnion;
 use client::pb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
+use h2::SendStream;
 use h2::server::SendResponse;
 use net::boxed;
 use std::collections::{HashMap, HashSet};
@@ -21,7 +25,7 @@ use tokio::task::JoinSet;
 
 limits::limit! {
     /// Maximum number of messages that may wait for a client of the gRPC proxy with few watches. If the queue is full, the client's
-    /// watch leaves its group, and gets its own watch on the cluster. That is additional work for the members, but the
+    /// watch is paused, and may later need its own watch on the cluster. That is additional work for the members, but the
     /// proxy needs no memory for further events that the client has not read.
     pub(super) const PROXY_WATCH_QUEUE_MAX: usize = 1024, random_min 1;
 }
@@ -35,6 +39,9 @@ const SLOTS_MAX: usize = 1 << 22;
 /// The size up to which waiting messages are joined, so that they share a frame of HTTP/2.
 const JOINED_BYTES: usize = 16 << 10;
 
+/// The estimated memory of a watch, without its keys and its group.
+const WATCH_BYTES: usize = 384;
+
 /// The next `ClientWatch::number`. A number is unique in the proxy, while a watch id is unique only in its stream.
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
 
@@ -42,12 +49,13 @@ static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
 /// closed its sending side.
 pub(in super::super) async fn serve(
     watches: Arc<Watches>,
+    account: &Account,
     mut requests: Messages,
     mut responder: SendResponse<Bytes>,
 ) {
     let Some(mut stream) = messages::start_response(&mut responder) else { return };
     let (sender, mut frames) = channel(SLOTS_MAX);
-    let mut stream_watches = StreamWatches::new(watches, sender.clone());
+    let mut stream_watches = StreamWatches::new(watches, sender.clone(), account);
     // A channel cannot grow, so the slots that the stream does not need yet are reserved.
     let spare_slots = sender.try_reserve_many(SLOTS_MAX - PROXY_WATCH_QUEUE_MAX.get());
     let mut spare_slots = spare_slots.expect("the channel is empty");
@@ -69,7 +77,7 @@ pub(in super::super) async fn serve(
             _ = poll_fn(|context| stream.poll_reset(context)), if !has_requests => return,
             Some(_) = stream_watches.delayed.join_next() => {}
             Some(frame) = frames.recv() => {
-                if !messages::send(&mut stream, joined(frame, &mut frames)).await {
+                if !send_joined(account, &mut stream, frame, &mut frames).await {
                     return;
                 }
             }
@@ -78,18 +86,30 @@ pub(in super::super) async fn serve(
     messages::finish(&mut stream, result);
 }
 
-/// Appends the next waiting messages to a small one.
-fn joined(first: Bytes, frames: &mut Receiver<Bytes>) -> Bytes {
+/// Sends a message, and joins a small one with the next waiting messages. Returns false if the stream has ended.
+async fn send_joined(
+    account: &Account,
+    stream: &mut SendStream<Bytes>,
+    first: Bytes,
+    frames: &mut Receiver<Bytes>,
+) -> bool {
     if first.len() >= JOINED_BYTES || frames.is_empty() {
-        return first;
+        return account.send(stream, first, None).await;
     }
-    let mut all = Vec::from(first);
-    while all.len() < JOINED_BYTES
+
+    // The originals keep their shares of the budget until the copy is sent.
+    let mut bytes = first.len();
+    let mut originals = vec![first];
+    while bytes < JOINED_BYTES
         && let Ok(frame) = frames.try_recv()
     {
-        all.extend_from_slice(&frame);
+        bytes += frame.len();
+        originals.push(frame);
     }
-    all.into()
+    let large = originals.pop_if(|last| last.len() >= JOINED_BYTES).unwrap_or_default();
+
+    let joined = Bytes::from(originals.concat::<u8>());
+    account.send(stream, joined, None).await && account.send(stream, large, None).await
 }
 
 /// The watches of a stream, each of which belongs to a group.
@@ -98,6 +118,10 @@ struct StreamWatches {
     shared_groups: Arc<Watches>,
     /// The queue of messages to the client.
     sender: Sender<Bytes>,
+    /// The memory for the events in that queue.
+    event_memory: Memory,
+    /// The memory for the watches themselves, and for progress requests.
+    watch_memory: Memory,
     /// The watches of this stream, by the ids that the client uses.
     memberships: HashMap<i64, Membership>,
     /// The next id that the proxy assigns.
@@ -112,11 +136,13 @@ struct StreamWatches {
 }
 
 impl StreamWatches {
-    fn new(shared_groups: Arc<Watches>, sender: Sender<Bytes>) -> StreamWatches {
+    fn new(shared_groups: Arc<Watches>, sender: Sender<Bytes>, account: &Account) -> StreamWatches {
         let (memberships, progress_generation) = (HashMap::new(), ProgressGeneration::default());
         StreamWatches {
             shared_groups,
             sender,
+            event_memory: account.memory_for_watch_stream(),
+            watch_memory: account.calls.clone(),
             memberships,
             next_id: 0,
             progress_generation,
@@ -167,7 +193,24 @@ impl StreamWatches {
         }
     }
 
+    /// Responds to a request for a watch that cannot start.
+    fn reject(&mut self, cancel_reason: String) {
+        // Compat: -1 is etcd's id for a response that belongs to no watch.
+        self.respond(&[WatchResponse {
+            created: true,
+            canceled: true,
+            cancel_reason,
+            ..response(-1)
+        }]);
+    }
+
     fn create(&mut self, request: WatchCreateRequest) {
+        // The group and its watch at the member have their own copies of the keys.
+        let bytes = WATCH_BYTES + 3 * (request.key.len() + request.range_end.len());
+        let Some(share) = self.watch_memory.try_take(bytes) else {
+            return self.reject(exhausted().message.into_owned());
+        };
+
         if self.memberships.len() == self.memberships.capacity() {
             self.remove_canceled();
             // The next visit is due only after as many further watches.
@@ -184,15 +227,8 @@ impl StreamWatches {
             }
             // The client can use the ids of canceled watches again.
             id if self.memberships.get(&id).is_some_and(|used| !used.is_canceled()) => {
-                // Compat: -1 is etcd's id for a response that belongs to no watch.
-                let cancel_reason =
-                    "mvcc: duplicate watch ID provided on the WatchStream".to_owned();
-                return self.respond(&[WatchResponse {
-                    created: true,
-                    canceled: true,
-                    cancel_reason,
-                    ..response(-1)
-                }]);
+                let reason = "mvcc: duplicate watch ID provided on the WatchStream";
+                return self.reject(reason.to_owned());
             }
             id => id,
         };
@@ -212,6 +248,9 @@ impl StreamWatches {
             sender: self.sender.clone(),
             // No slot in the queue of `sender` is reserved yet. A watch reserves one after it has found the queue full.
             space: None,
+            credit: Credit::new(self.event_memory.clone()),
+            unsent_bytes: 0,
+            _share: share,
         };
         self.progress_generation.increment();
         // Compat: as in etcd, an empty key stands for `\0`, the smallest possible key.
@@ -226,8 +265,12 @@ impl StreamWatches {
     /// Passes a progress request to the groups of all watches. The response has the lowest revision that a group
     /// reports, and is sent when the last reference to the `ProgressRequest` is dropped.
     fn request_progress(&mut self) {
+        // Clients repeat a progress request that gets no response.
+        let Some(share) = self.watch_memory.try_take(CALL_BYTES) else { return };
+
         self.remove_canceled();
-        let progress = ProgressRequest::new(self.progress_generation.clone(), self.sender.clone());
+        let progress =
+            ProgressRequest::new(self.progress_generation.clone(), self.sender.clone(), share);
         let progress = Arc::new(progress);
         let (all, mut asked) = (self.memberships.values(), HashSet::new());
         for group in all.map(|one| &one.commands).filter(|group| asked.insert(group.address())) {

@@ -2,6 +2,7 @@
 //! one upstream watch, which is a watch that the proxy has at a member.
 
 use super::super::counters::Counters;
+use super::super::memory::Memory;
 use super::commands::Commands;
 use bytes::Bytes;
 use client::{Client, Kv, Namespace, Result, Watcher, pb};
@@ -36,6 +37,8 @@ pub(in super::super) struct Watches {
     /// The command queue of each running group.
     groups: Mutex<HashMap<WatchRange, Commands>>,
     pub(super) counters: Arc<Counters>,
+    /// The memory for the histories of all groups of the proxy.
+    pub(super) history_memory: Memory,
 }
 
 impl Watches {
@@ -43,9 +46,10 @@ impl Watches {
         client: Client,
         namespace: &str,
         counters: Arc<Counters>,
+        history_memory: Memory,
     ) -> Watches {
         let groups = Mutex::default();
-        Watches { client, namespace: namespace.to_owned(), groups, counters }
+        Watches { client, namespace: namespace.to_owned(), groups, counters, history_memory }
     }
 
     pub(super) fn groups(&self) -> MutexGuard<'_, HashMap<WatchRange, Commands>> {
@@ -60,6 +64,8 @@ impl Watches {
             prev_kv: range.prev_kv,
             progress_notify: true,
             start_revision,
+            // Otherwise, etcd sends up to a thousand past revisions in one message.
+            fragment: start_revision > 0,
             ..pb::WatchCreateRequest::default()
         };
         match self.namespace.as_str() {

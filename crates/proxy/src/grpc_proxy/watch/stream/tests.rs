@@ -3,17 +3,19 @@
 //!
 //! As in etcd, a response with the watch id -1 concerns the whole stream, such as the response to a progress request.
 //!
-//! A *separate watch* is a watch at a member for a single client. The proxy starts one if the client's queue is full,
-//! or if the client needs events that are older than the history of the shared watch.
+//! A *separate watch* is a watch at a member for a single client. The proxy starts one if the client
+//! needs events that are older than the history of the shared watch.
 
 mod many;
+mod memory;
 mod progress;
 mod reused_ids;
 
-use super::super::group::{PENDING_PROGRESS_MAX, SHARED_PROGRESS_INTERVAL, SHARED_WATCH_HISTORY};
+use super::super::group::{PENDING_PROGRESS_MAX, SHARED_PROGRESS_INTERVAL};
+use super::super::history::SHARED_WATCH_HISTORY;
 use super::*;
 use crate::grpc_proxy::proxy::Port;
-use crate::grpc_proxy::testing::{open, proxy};
+use crate::grpc_proxy::testing::{account, budget, open, proxy};
 use client::pb::event::EventType;
 use client::pb::{RangeRequest, WatchCancelRequest, WatchProgressRequest, WatchResponse};
 use client::{Client, Config, EtcdError, Put};
@@ -36,7 +38,7 @@ impl TestClient {
     /// Creates a client for which at most `queue_len` responses can wait.
     fn new(watches: &Arc<Watches>, queue_len: usize) -> TestClient {
         let (sender, frames) = channel(queue_len);
-        let stream = StreamWatches::new(Arc::clone(watches), sender);
+        let stream = StreamWatches::new(Arc::clone(watches), sender, &account());
         TestClient { stream, frames }
     }
 
@@ -78,7 +80,7 @@ fn connect(server: &FakeServer) -> Client {
 
 /// Returns the watch groups of a new proxy, which has no namespace.
 fn watches(server: &FakeServer) -> Arc<Watches> {
-    Arc::new(Watches::new(connect(server), "", Arc::default()))
+    Arc::new(Watches::new(connect(server), "", Arc::default(), budget().history.clone()))
 }
 
 /// Makes the proxy's watches fail: while the proxy is disconnected, the member compacts revisions that the watches have
@@ -133,7 +135,8 @@ async fn the_id_of_a_canceled_watch_can_be_used_again() {
 #[tokio::test(start_paused = true)]
 async fn the_access_check_of_a_watch_reads_a_key_in_the_namespace() {
     let server = FakeServer::default();
-    let watches = Arc::new(Watches::new(connect(&server), "ns/", Arc::default()));
+    let history = budget().history.clone();
+    let watches = Arc::new(Watches::new(connect(&server), "ns/", Arc::default(), history));
     let mut client = TestClient::new(&watches, 100);
     client.watch(1, 0).await;
     assert!(client.next().await.created);
@@ -507,35 +510,6 @@ async fn a_client_that_has_disconnected_does_not_affect_others() {
     }
     let compacted = fail_watches(&server);
     assert_eq!(first.next().await.compact_revision, compacted);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_client_gets_a_separate_watch_when_its_queue_is_full() {
-    let _limit = PROXY_WATCH_QUEUE_MAX.set(3);
-    let server = FakeServer::default();
-    let member = server.clone();
-    let proxy = proxy(move || member.open(), |_| {});
-    // With a window of 0, the client reads nothing. So the proxy cannot send the first message, which confirms the
-    // watch, and all later messages stay in the queue.
-    let mut builder = h2::client::Builder::new();
-    let handshake = builder.initial_window_size(0).handshake(open(&proxy, Port::Clients)).await;
-    let (mut client, connection) = handshake.expect("the HTTP/2 handshake succeeds");
-    tokio::spawn(connection);
-    let request = Request::post("http://local.test/etcdserverpb.Watch/Watch")
-        .header("content-type", "application/grpc")
-        .body(());
-    let sent = client.send_request(request.expect("the request is valid"), false);
-    let (_response, mut body) = sent.expect("the stream is open");
-    let create = WatchCreateRequest { key: "a".into(), ..WatchCreateRequest::default() };
-    let request_union = Some(RequestUnion::CreateRequest(create));
-    body.send_data(frame(&WatchRequest { request_union }), false).expect("the stream is open");
-    sleep(Duration::from_millis(10)).await;
-    // The number of watches at the member. The fourth event does not fit into the queue.
-    for expected in [1, 1, 1, 2] {
-        server.put("a", "");
-        sleep(Duration::from_millis(10)).await;
-        assert_eq!(creations(&server), expected);
-    }
 }
 
 #[tokio::test(start_paused = true)]

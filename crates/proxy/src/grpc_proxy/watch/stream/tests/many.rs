@@ -43,7 +43,7 @@ async fn one_event_reaches_many_watches_of_a_half_closed_stream_without_separate
         body.send_data(frame(&request), number == 100).unwrap();
     }
     let (head, responses) = response.await.unwrap().into_parts();
-    let mut responses = Messages::new(&head.headers, responses);
+    let mut responses = Messages::new(&head.headers, responses, &account());
     for events in [0, 1] {
         for _ in 0..100 {
             let response: WatchResponse = responses.one().await.unwrap();

@@ -41,7 +41,7 @@ async fn progress_never_follows_a_later_event() {
     client.watch(1, 0).await;
     assert!(client.next().await.created);
     let StreamWatches { progress_generation, sender, .. } = &client.stream;
-    let held = ProgressRequest::new(progress_generation.clone(), sender.clone());
+    let held = ProgressRequest::new(progress_generation.clone(), sender.clone(), <_>::default());
     held.min_revision.store(server.put("a", "1") - 1, Ordering::Relaxed);
     assert_eq!(client.next().await.events.len(), 1);
     drop(held);
