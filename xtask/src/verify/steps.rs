@@ -331,6 +331,9 @@ fn deployments(scale: f64) -> Vec<Step> {
         Step::with_server("kubernetes-tenants", "three API servers follow docs/tenants.md, and Prometheus raises one alert")
             .build(PEERS)
             .run(alone("kubernetes", "long tenants::", "")),
+        Step::with_server("kubernetes-neighbour", "an API server fails no request beside each excess of other tenants")
+            .build(PEERS)
+            .run(alone("kubernetes", "long neighbour::", "")),
         Step::with_server(
             "kubernetes-benchmark",
             "2,000 pods start on 100 nodes; it prints the costs next to etcd",

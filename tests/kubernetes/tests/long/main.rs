@@ -5,5 +5,6 @@ mod continuous_backup;
 mod cut_off_member;
 mod full_store;
 mod helm;
+mod neighbour;
 mod revisions;
 mod tenants;

@@ -17,9 +17,9 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const FULL_TIME: Duration = Duration::from_secs(340);
 
 /// The operator's shell, with the files of a prepared cluster.
-struct Operator {
-    folder: PathBuf,
-    endpoints: String,
+pub(crate) struct Operator {
+    pub folder: PathBuf,
+    pub endpoints: String,
 }
 
 impl Operator {
@@ -36,7 +36,7 @@ impl Operator {
         command
     }
 
-    fn run(&self, script: &str) -> String {
+    pub(crate) fn run(&self, script: &str) -> String {
         let printed = output(&mut self.command(script));
         println!("$ {script}\n{printed}");
         printed
@@ -54,7 +54,7 @@ impl Operator {
         self.run(&replacements.iter().fold(script, |script, (old, new)| script.replace(old, new)))
     }
 
-    fn api_server_flags(&self, tenant: &str) -> String {
+    pub(crate) fn api_server_flags(&self, tenant: &str) -> String {
         std::fs::read_to_string(self.folder.join(tenant).join("kube-apiserver.flags"))
             .expect("the file exists")
     }
@@ -64,8 +64,11 @@ fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(str::to_owned).collect()
 }
 
-/// Starts three members with a cluster key, users and a backup. Also returns their metrics ports.
-async fn start_cluster(folder: &Path) -> (Operator, Vec<Run>, [SocketAddr; 3]) {
+/// Starts three members with a cluster key, users, a backup and `more_flags`. Also returns their metrics ports.
+pub(crate) async fn start_cluster(
+    folder: &Path,
+    more_flags: &str,
+) -> (Operator, Vec<Run>, [SocketAddr; 3]) {
     let program = std::fs::canonicalize(subject().path).expect("the program exists");
     for name in ["quorate", "quoratectl", "quorateutl"] {
         std::os::unix::fs::symlink(&program, folder.join(name)).expect("the folder is writable");
@@ -86,7 +89,7 @@ async fn start_cluster(folder: &Path) -> (Operator, Vec<Run>, [SocketAddr; 3]) {
             "--name=m{number} --initial-cluster={cluster} --cluster-key-file=cluster/admin/cluster.pem --root-password-file=password
              --listen-client-urls=https://{client} --advertise-client-urls=https://{client} --listen-metrics-urls=http://{metrics}
              --listen-peer-urls=https://{peer} --initial-advertise-peer-urls=https://{peer} --metrics=extensive
-             --backup-to=backup --backup-public-key-file=backup.pub --auto-compaction-retention=24h --compact-near-quota"
+             --backup-to=backup --backup-public-key-file=backup.pub --auto-compaction-retention=24h --compact-near-quota {more_flags}"
         );
         Run::start(&subject(), folder, &words(&flags), &[])
     });
@@ -169,7 +172,7 @@ async fn restore_under_a_running_controller_manager(operator: &Operator, api: &A
 async fn three_tenants_follow_the_manual() {
     let Some(prometheus) = testkit::installed::peer("prometheus/prometheus") else { return };
     let folder = tempfile::tempdir().unwrap();
-    let (operator, _members, metrics) = start_cluster(folder.path()).await;
+    let (operator, _members, metrics) = start_cluster(folder.path(), "").await;
     let (_prometheus, prometheus) = start_prometheus(&prometheus, folder.path(), metrics);
     let mut planes = Vec::new();
     for tenant in ["shop", "full", "neighbour"] {

@@ -5,6 +5,7 @@ mod audit;
 mod backups;
 mod bad_input;
 mod bad_member;
+mod borders;
 mod capacity;
 mod catch_up;
 mod client;

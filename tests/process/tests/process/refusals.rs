@@ -139,14 +139,18 @@ async fn missing_permissions_are_logged_for_all_protocols() {
     kv.range(subject.request(future)).await.expect_err("a future revision");
     kv.put(subject.request(put(""))).await.expect_err("an invalid request");
 
-    kv.put(subject.request(put("one"))).await.expect_err("denied");
-    subject.expect("Put", "permission", "put:<key:\"one\" value_size:11>").await;
-    kv.range(subject.request(range("two"))).await.expect_err("denied");
+    // Each request has its own prefix, because the logs only count further refusals in one.
+    kv.put(subject.request(put("one/"))).await.expect_err("denied");
+    subject.expect("Put", "permission", "put:<key:\"one/\" value_size:11>").await;
+    kv.range(subject.request(range("two/"))).await.expect_err("denied");
     subject.expect("Range", "permission", "two").await;
-    for op in [Op::RequestPut(put("three")), Op::RequestRange(range("three"))] {
-        kv.txn(subject.request(txn([op]))).await.expect_err("denied");
+    for op in [Op::RequestPut(put("three/a/")), Op::RequestRange(range("three/b/"))] {
+        let txn = pb::TxnRequest { compare: Vec::new(), ..txn([op]) };
+        kv.txn(subject.request(txn)).await.expect_err("denied");
         subject.expect("Txn", "permission", "three").await;
     }
+    kv.txn(subject.request(txn([Op::RequestPut(put("compared"))]))).await.expect_err("denied");
+    subject.expect("Txn", "permission", "compared").await;
     let delete = pb::DeleteRangeRequest { key: "long".repeat(9000).into(), ..Default::default() };
     kv.delete_range(subject.request(delete)).await.expect_err("denied");
     subject.expect("DeleteRange", "permission", "longlong").await;

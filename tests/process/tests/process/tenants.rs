@@ -93,6 +93,117 @@ async fn old_credentials_never_work_again() {
     refused("tenant remove shop --yes", "--unfreeze");
 }
 
+/// Starts a member with authentication, and returns it with a client of root.
+async fn start_with_root() -> (Server, Client) {
+    let (server, _) = start(&[]);
+    users::enable(&server).await;
+    let config = Config::new([server.client_address().to_string()]).user("root", "secret");
+    (server, config.connect().expect("the settings are valid"))
+}
+
+#[track_caller]
+fn root_succeeds(server: &Server, line: &str, text: &str) -> String {
+    assert_succeeds(server, &format!("{ROOT} {line}"), text)
+}
+
+#[track_caller]
+fn root_fails(server: &Server, line: &str, text: &str) -> String {
+    assert_fails(server, &format!("{ROOT} {line}"), text)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rotation_and_a_removal_find_users_by_the_role() {
+    let (server, root) = start_with_root().await;
+    root_succeeds(&server, "tenant add shop", "/shop/");
+    root.role_add("other").await.unwrap();
+    root.user_add("bystander", "secret").await.unwrap();
+
+    for command in ["tenant rotate shop", "tenant remove shop --yes"] {
+        for user in ["only", "shared"] {
+            root.user_add(user, "secret").await.unwrap();
+            root.user_grant_role(user, "tenant-shop").await.unwrap();
+        }
+        root.user_grant_role("shared", "other").await.unwrap();
+        root.user_grant_role("root", "tenant-shop").await.unwrap();
+
+        let output = root_succeeds(&server, command, "Deleted the user only.");
+        assert!(output.contains("tenant-shop from the user shared"), "{output}");
+        assert_eq!(root.user_get("shared").await.unwrap().roles, ["other"]);
+        assert_eq!(root.user_get("root").await.unwrap().roles, ["root"]);
+        root.user_delete("shared").await.unwrap();
+    }
+    assert_eq!(root.user_list().await.unwrap().users, ["bystander", "root"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_of_all_keys_keeps_tenants_and_freezes_which_the_list_shows() {
+    let (server, root) = start_with_root().await;
+    let before = put(&root, "/app/color").await;
+    root_succeeds(&server, "snapshot save old.db", "saved");
+    root_succeeds(&server, "tenant add shop", "/shop/");
+    root.put("__quorate/frozen/move//events/", "first reason").await.unwrap();
+    root.put("__quorate/frozen/tenant//shop/part/", "second reason").await.unwrap();
+    let records = root.get("__quorate/").prefix().await.unwrap().kvs;
+
+    for source in [format!("--revision {before}"), "--from old.db".to_owned()] {
+        put(&root, "/app/mistake").await;
+        root_succeeds(&server, &format!("undo --prefix '' {source}"), "1 deleted");
+        assert_eq!(root.get("__quorate/").prefix().await.unwrap().kvs, records);
+    }
+
+    assert_fails(&server, &format!("{} tenant list", login(&server, "shop")), "denied");
+    let list = root_succeeds(&server, "tenant list", "partly-frozen");
+    let (_, report) = ctl(&server, &format!("{ROOT} doctor"));
+    for reason in ["first reason", "second reason"] {
+        assert!(list.contains(reason) && report.contains(reason), "{list}\n{report}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_export_refuses_a_prefix_that_includes_a_neighbour() {
+    let (server, root) = start_with_root().await;
+    root_succeeds(&server, "tenant add shop", "/shop/");
+    root_succeeds(&server, "tenant add shop-eu", "/shop-eu/");
+    put(&root, "/shop-eu/password").await;
+    root_succeeds(&server, "snapshot save old.db", "saved");
+
+    for line in ["export --prefix /shop", "export --prefix /shop --from old.db"] {
+        let output = root_fails(&server, line, "several tenants: write /shop/");
+        assert!(!output.contains("password"), "{output}");
+    }
+    let all = root_succeeds(&server, "export --from old.db", "__quorate/limits/");
+    assert!(!all.contains("__quorate/tenants/"), "{all}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tenant_moves_with_its_limits_and_only_to_its_own_name() {
+    const RULE: &str = "__quorate/limits/tenant/blue";
+    let (source, from) = start_with_root().await;
+    let (destination, to) = start_with_root().await;
+    root_succeeds(&source, "tenant add blue --prefix /teams/blue/", "bytes=1GB");
+    assert_eq!(from.get(RULE).await.unwrap().count, 0);
+    root_fails(&source, "limit remove tenant blue", "default limits");
+    root_succeeds(&source, "tenant add blue --leases 7", "leases=7");
+    root_succeeds(&source, "tenant add blue --watches 8", "leases=7 watches=8");
+    root_succeeds(&source, "tenant list", "leases=7 watches=8");
+    put(&from, "/teams/blue/key").await;
+
+    let address = destination.client_address();
+    let finish =
+        format!("move /teams/blue/ --finish --dest-user root:secret --dest-endpoints {address}");
+    root_succeeds(&destination, "tenant add teams", "/teams/");
+    root_fails(&source, &finish, "not its own at the source");
+    assert_eq!(to.get("/teams/").prefix().await.unwrap().count, 0);
+
+    root_succeeds(&destination, "tenant remove teams --yes", "Removed");
+    root_succeeds(&destination, "tenant add blue --prefix /teams/blue/", "/teams/blue/");
+    root_succeeds(&source, &finish, "Moved 1 keys");
+    assert_eq!(to.get(RULE).await.unwrap().kvs[0].value, "leases=7 watches=8");
+
+    root_succeeds(&destination, "tenant remove blue --yes", "Removed");
+    assert_eq!(to.get(RULE).await.unwrap().count, 0);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_of_small_puts_stays_within_a_limit() {
     let server = block_in_place(|| Server::start(&subject(), Options::default()));

@@ -322,8 +322,8 @@ macro_rules! tests {
 
 tests! {
     audit_log authentication backup backup_key certificate client_certificate client_port clock cluster_key compaction connections
-    damage disk_space divergence elections handover initial_cluster learner limit member_down old_copies old_key open_ports
-    other_cluster overload peer_connection quorum quota releases repairs settings shared_ca slow_disk slow_link stalled
+    damage disk_space divergence elections freeze handover initial_cluster learner limit member_down old_copies old_key
+    open_ports other_cluster overload peer_connection quorum quota releases repairs settings shared_ca slow_disk slow_link stalled
     unexamined unknown_keys unreachable v2_keys voters
 }
 

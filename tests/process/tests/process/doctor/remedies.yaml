@@ -318,6 +318,13 @@
 - check: limit
   elsewhere: process/tests/process/tenants.rs a_limit_counts_present_values_and_writes_in_progress
 
+- check: freeze
+  text: is frozen
+  trouble: |
+    start 1
+    ctl put __quorate/frozen/move//a/ moved
+  remedy: follow
+
 - check: overload
   text: were overloaded
   trouble: |
@@ -342,7 +349,8 @@
     start 2
     wrap 1 prlimit --nofile=200
     restart 1
-    echo 'for count in $(seq 160); do exec {socket}<>/dev/tcp/${1/://}; done; exec sleep 600' >connect
+    printf 'POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: 33\r\n\r\n{"create_request":{"key":"YQ=="}}' >watch
+    echo 'for count in $(seq 160); do exec {socket}<>/dev/tcp/${1/://}; cat watch >&$socket; done; exec sleep 600' >connect
     background bash connect $CLIENT1
   remedy: end-background
 
