@@ -238,7 +238,7 @@ fn a_common_name_is_a_user() {
             for words in ["get /app/a", "put /app/b 2", "put /b 3", "user list", "lease grant 60"] {
                 let response = run_client(name, words);
                 // Unlike etcd, Quorate grants no lease to a name that is no user, such as that of a removed tenant.
-                if (name, words) == ("nobody", "lease grant 60") {
+                if ["nobody", "nameless"].contains(&name) && words == "lease grant 60" {
                     let is_denied = response.ends_with("etcdserver: permission denied");
                     assert_eq!(is_denied, program.is_quorate(), "{response}");
                     continue;
