@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::audit::testing::TestLog;
+use crate::call::caller::Caller;
+use crate::call::request::Request;
 use crate::grpc::handler::CallReplies;
 use crate::overload::refusal_counts::UNDELAYED_REPETITIONS;
 use crate::testing::Member;
